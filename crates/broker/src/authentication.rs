@@ -59,10 +59,20 @@ pub(crate) enum Access {
     },
 }
 
+/// Least time between two repeated logins on one connection, each of which costs the broker a signature or hashes.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+
 impl Access {
-    /// Whether the client may begin to log in. As in Kafka, one that may stay for ever has no reason to do so again.
-    pub(crate) fn takes_logins(&self) -> bool {
-        !matches!(self, Self::Granted { until: None, .. })
+    /// Whether the client may begin to log in. As in Kafka, one that may stay for ever has no reason to do so again, and
+    /// others may once a second; `renewed` is when it last did.
+    pub(crate) fn takes_login(&self, renewed: Option<MonoTime>, now: MonoTime) -> bool {
+        match self {
+            Self::Expected => true,
+            Self::Granted { until, .. } => {
+                until.is_some() && renewed.is_none_or(|last| RENEWAL_PAUSE <= now.since(last))
+            }
+            Self::Exchanging { .. } | Self::Refused(_) => false,
+        }
     }
 
     /// Who the client is, if it may send this request now.
@@ -78,7 +88,9 @@ impl Access {
             Self::Granted { until, .. } if is_late(until) && !about_access.contains(&api) => {
                 Err("the client did not authenticate again in time".into())
             }
-            Self::Granted { identity, .. } | Self::Exchanging { before: Some(identity), .. } => {
+            Self::Granted { identity, .. } => Ok(identity.clone()),
+            // A login that was begun again and never finished must not keep the rights of the last one.
+            Self::Exchanging { before: Some(identity), .. } if about_access.contains(&api) => {
                 Ok(identity.clone())
             }
             Self::Expected | Self::Exchanging { .. } if about_access.contains(&api) => {
@@ -208,12 +220,12 @@ impl Login {
         now: WallTime,
     ) -> Option<Duration> {
         let set = self.max_reauth.get(mechanism.name()).copied();
-        // As in Kafka, the end of a token counts only if clients must come back at all.
         let left = expires.map(|expires| {
             let millis = expires.as_millis().saturating_sub(now.as_millis());
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });
-        set.map(|most| left.map_or(most, |left| left.min(most)))
+        // As in Kafka, the end of a token counts also without `connections.max.reauth.ms`.
+        set.into_iter().chain(left).min()
     }
 }
 
@@ -354,8 +366,13 @@ mod tests {
     #[test]
     fn only_a_client_with_limited_time_logs_in_again() {
         let granted = |until| Access::Granted { identity: Identity::unknown(), until };
-        assert!(Access::Expected.takes_logins() && granted(Some(MonoTime::ZERO)).takes_logins());
-        assert!(!granted(None).takes_logins());
+        let (limited, at) = (granted(Some(MonoTime::ZERO)), MonoTime::from_millis);
+        assert!(Access::Expected.takes_login(None, at(0)) && limited.takes_login(None, at(0)));
+        assert!(!granted(None).takes_login(None, at(0)));
+        assert!(
+            !limited.takes_login(Some(at(1)), at(1_000))
+                && limited.takes_login(Some(at(1)), at(1_001))
+        );
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(crate) struct ClientSession {
     pub(crate) client: Arc<Client>,
     /// Shared with requests that are answered later.
     pub(crate) access: Arc<Mutex<Access>>,
+    /// When the client last began to log in again.
+    pub(crate) renewed: Option<MonoTime>,
     /// Size of the largest request before the client is known.
     receive_max: usize,
 }
@@ -58,7 +60,13 @@ impl Service for Dispatcher {
         let client = self.parts.telemetry.clients.opened(connection, self.parts.node.clock.now());
         let access = self.parts.authentication.first(connection);
         let receive_max = self.parts.authentication.receive_max(&connection.listener);
-        ClientSession { kind, client, access: Arc::new(Mutex::new(access)), receive_max }
+        ClientSession {
+            kind,
+            client,
+            access: Arc::new(Mutex::new(access)),
+            renewed: None,
+            receive_max,
+        }
     }
 
     /// A client that is not known yet may send little.

@@ -27,7 +27,7 @@ use crate::request_timer::RequestTimer;
 /// Handles SaslHandshake.
 pub(crate) fn handshake(
     parts: &Arc<Parts>,
-    session: &ClientSession,
+    session: &mut ClientSession,
     ctx: RequestContext,
     mut body: Reader,
 ) -> Handled {
@@ -36,8 +36,9 @@ pub(crate) fn handshake(
         Err(error) => return unreadable(&ctx, &error),
     };
     let timer = RequestTimer::start(parts, &ctx, Sender::Client);
-    let takes_logins = session.access.lock().takes_logins();
-    let Some(login) = parts.authentication.sasl(&ctx.listener).filter(|_| takes_logins) else {
+    let now = parts.node.clock.now();
+    let takes_login = session.access.lock().takes_login(session.renewed, now);
+    let Some(login) = parts.authentication.sasl(&ctx.listener).filter(|_| takes_login) else {
         let response = SaslHandshakeResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
             ..Default::default()
@@ -59,6 +60,7 @@ pub(crate) fn handshake(
         Access::Granted { identity, .. } => Some(identity.clone()),
         Access::Expected | Access::Exchanging { .. } | Access::Refused(_) => None,
     };
+    session.renewed = before.is_some().then_some(now);
     let exchange = Exchange::First(mechanism);
     *access = Access::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, before };
     Handled::Now(answer)
