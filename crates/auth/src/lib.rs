@@ -21,9 +21,10 @@ pub use authorizer::{Action, Authorizer, Client, Decision, Obstacles};
 pub use jaas::{JaasError, JaasModule};
 pub use mapping::{InvalidRule, KerberosRules, NoRule, TlsNameRules};
 pub use oauth::{
-    ClientCredentials, InvalidKeys, JsonWebKeys, KeyRefresh, LoginRetry, OAuthError, OAuthMessage,
-    OAuthToken, RefreshTimes, SignedTokens, TokenLife, TokenRenewal, UnsecuredTokens,
-    grant_refusal, granted_token, unsecured_token,
+    AssertionClaims, AssertionRole, ClientCredentials, InvalidKeys, InvalidTemplate, JsonWebKeys,
+    KeyRefresh, LoginRetry, OAuthError, OAuthMessage, OAuthToken, RefreshTimes, SignedTokens,
+    TokenLife, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
+    unsecured_token,
 };
 pub use plain::{PlainError, PlainMessage};
 pub use principal::{InvalidPrincipal, Principal};

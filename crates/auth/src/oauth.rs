@@ -3,6 +3,7 @@
 //! Tokens are JWTs, signed ones or, for tests, [unsecured](UnsecuredTokens) ones. Nothing is fetched here: the time and
 //! the keys come in as arguments.
 
+mod assertion;
 mod grant;
 mod jwt;
 mod keys;
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::WallTime;
 
+pub use assertion::{AssertionClaims, AssertionRole, InvalidTemplate, UnsignedAssertion};
 pub use grant::{ClientCredentials, grant_refusal, granted_token};
 pub use keys::{InvalidKeys, JsonWebKeys};
 pub use message::OAuthMessage;

@@ -161,14 +161,16 @@ fn asks_provider(setting: Lookup<'_, '_>) -> Result<bool, LoginError> {
         Some((_, Some(class))) if class == "OAuthBearerUnsecuredLoginCallbackHandler" => false,
         Some((found, _)) => return Err(unsupported(found)),
     };
-    const RETRIEVERS: [&str; 3] =
-        ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
+    const RETRIEVERS: [&str; 4] = [
+        "DefaultJwtRetriever",
+        "ClientCredentialsJwtRetriever",
+        "FileJwtRetriever",
+        "JwtBearerJwtRetriever",
+    ];
     let is_known = |class: &str| own(class).is_some_and(|own| RETRIEVERS.contains(&&*own));
-    // With either of these Kafka's clients send an assertion instead of their secret.
-    let assertions = ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
     let retriever = class_of("sasl.oauthbearer.jwt.retriever.class");
     let unknown = retriever.filter(|(_, class)| !is_known(class));
-    match unknown.or_else(|| assertions.into_iter().find_map(class_of)).filter(|_| asks) {
+    match unknown.filter(|_| asks) {
         Some(found) => Err(unsupported(found)),
         None => Ok(asks),
     }
@@ -306,7 +308,6 @@ mod tests {
         assert!(matches!(login(&[(handler, own)]), Err(LoginError::NotSet(_))));
         for more in [
             (handler, "com.example.Login"),
-            ("sasl.oauthbearer.assertion.file", "/assertion"),
             ("sasl.oauthbearer.jwt.retriever.class", "com.example.Retriever"),
         ] {
             let error = login(&[url, more]).unwrap_err().to_string();

@@ -4,6 +4,8 @@
 //! provider's address in a system property, against settings that a stranger may write, as those of connectors. Here the
 //! settings are the operator's own file, so what stands there is allowed.
 
+mod proof;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
@@ -11,14 +13,15 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_auth::{
-    ClientCredentials, JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLife, TokenRenewal,
-    grant_refusal, granted_token,
+    JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLife, TokenRenewal, grant_refusal,
+    granted_token,
 };
 use ottla_net::{Endpoint, FetchError};
 use ottla_types::{Secret, WallTime};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use self::proof::Proof;
 use crate::login::LoginError;
 use crate::security::{certificate_hint, identity_provider};
 
@@ -29,7 +32,7 @@ pub struct AccessTokens(Arc<Source>);
 struct Source {
     endpoint: Endpoint,
     /// `None` for a file with a token.
-    credentials: Option<ClientCredentials>,
+    proof: Option<Proof>,
     extensions: BTreeMap<String, String>,
     renewal: TokenRenewal,
     retry: LoginRetry,
@@ -56,6 +59,8 @@ pub(crate) enum TokenError {
     Refused { from: String, status: u16, said: Option<String> },
     #[error("no token from {from}: {source}")]
     Unusable { from: String, source: OAuthError },
+    #[error("no assertion for {from}: {reason}")]
+    Assertion { from: String, reason: String },
 }
 
 impl fmt::Debug for AccessTokens {
@@ -108,14 +113,13 @@ impl AccessTokens {
             first: millis("sasl.login.retry.backoff.ms")?.unwrap_or(usual_retry.first),
             total: millis("sasl.login.retry.backoff.max.ms")?.unwrap_or(usual_retry.total),
         };
-        let credentials =
-            if endpoint.is_file() { None } else { Some(credentials(module, setting)?) };
+        let proof = if endpoint.is_file() { None } else { Some(Proof::read(module, setting)?) };
         let extensions = module.options().filter_map(|(name, value)| {
             Some((name.strip_prefix("extension_")?.to_owned(), value.expose().to_owned()))
         });
         Ok(Self(Arc::new(Source {
             endpoint,
-            credentials,
+            proof,
             extensions: extensions.collect(),
             renewal,
             retry,
@@ -136,7 +140,7 @@ impl AccessTokens {
     async fn token(&self) -> Result<Secret, TokenError> {
         let source = &self.0;
         // Another program writes the file, so it is read for each login.
-        if source.credentials.is_none() {
+        if source.proof.is_none() {
             return Ok(source.fetch().await?.0);
         }
         if let Some(token) = source.valid() {
@@ -206,12 +210,14 @@ impl Source {
 
     async fn ask(&self) -> Result<Secret, TokenError> {
         let failed = |source| TokenError::Fetch { from: self.endpoint.to_string(), source };
-        let Some(credentials) = &self.credentials else {
+        let Some(proof) = &self.proof else {
             let read = self.endpoint.get().await.map_err(failed)?;
             return Ok(String::from_utf8_lossy(&read).trim().into());
         };
-        let authorization = credentials.authorization();
-        let answer = self.endpoint.post(authorization.expose(), credentials.body()).await;
+        let unproved = |reason| TokenError::Assertion { from: self.endpoint.to_string(), reason };
+        let (authorization, form) = proof.request().await.map_err(unproved)?;
+        let authorization = authorization.as_ref().map(Secret::expose);
+        let answer = self.endpoint.submit(authorization, form.expose().to_owned()).await;
         let answer = answer.map_err(failed)?;
         if answer.status == 200 || answer.status == 201 {
             return granted_token(&answer.body).map_err(|error| self.unusable(error));
@@ -239,32 +245,9 @@ impl TokenError {
             Self::Refused { status, .. } => {
                 !matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 506..)
             }
-            Self::Unusable { .. } => true,
+            Self::Unusable { .. } | Self::Assertion { .. } => true,
         }
     }
-}
-
-/// The keys of Kafka 4.1, or the options of the login module that they replace.
-fn credentials(
-    module: &JaasModule,
-    setting: Lookup<'_, '_>,
-) -> Result<ClientCredentials, LoginError> {
-    let text = |name: &str, option: &str| {
-        let option = || module.option(option).map(Secret::expose).map(str::trim);
-        let text = setting(name).or_else(option).filter(|text| !text.is_empty());
-        text.map(str::to_owned)
-    };
-    let (id, secret) = (
-        "sasl.oauthbearer.client.credentials.client.id",
-        "sasl.oauthbearer.client.credentials.client.secret",
-    );
-    let flag = setting("sasl.oauthbearer.header.urlencode");
-    Ok(ClientCredentials {
-        id: text(id, "clientId").ok_or(LoginError::NotSet(id))?,
-        secret: text(secret, "clientSecret").ok_or(LoginError::NotSet(secret))?.into(),
-        scope: text("sasl.oauthbearer.scope", "scope"),
-        url_encoded: flag.is_some_and(|text| text.eq_ignore_ascii_case("true")),
-    })
 }
 
 fn number<T: std::str::FromStr>(

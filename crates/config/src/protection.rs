@@ -45,9 +45,12 @@ fn is_built_in(key: &Key, text: &str) -> bool {
         "sasl.login.callback.handler.class" => {
             &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"]
         }
-        "sasl.oauthbearer.jwt.retriever.class" => {
-            &["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"]
-        }
+        "sasl.oauthbearer.jwt.retriever.class" => &[
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
+            "FileJwtRetriever",
+            "JwtBearerJwtRetriever",
+        ],
         "sasl.oauthbearer.jwt.validator.class" => &["DefaultJwtValidator", "BrokerJwtValidator"],
         _ => &[],
     };

@@ -135,9 +135,17 @@ impl Endpoint {
             Some(_) => Place::http(url),
             None => Err("it has no scheme, such as https:"),
         };
-        let place = place.map_err(|reason| InvalidUrl { url: url.to_owned(), reason })?;
+        place.map(Self::at).map_err(|reason| InvalidUrl { url: url.to_owned(), reason })
+    }
+
+    /// A file by its path.
+    pub fn file(path: impl Into<PathBuf>) -> Self {
+        Self::at(Place::File(path.into()))
+    }
+
+    fn at(place: Place) -> Self {
         let timeout = Duration::from_secs(10);
-        Ok(Self { place, tls: None, connect_timeout: timeout, answer_timeout: timeout })
+        Self { place, tls: None, connect_timeout: timeout, answer_timeout: timeout }
     }
 
     /// Whether it is a file on this machine.
@@ -176,13 +184,26 @@ impl Endpoint {
     /// # Errors
     /// See [`FetchError`]. A file takes no forms.
     pub async fn post(&self, authorization: &str, form: String) -> Result<HttpAnswer, FetchError> {
-        let authorization = HeaderValue::from_str(authorization);
-        let mut authorization = authorization
-            .map_err(|_| FetchError::Http("the credentials cannot be sent".to_owned()))?;
-        authorization.set_sensitive(true);
-        let request = Request::post(self.path())
-            .header(AUTHORIZATION, authorization)
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.submit(Some(authorization), form).await
+    }
+
+    /// As [`Self::post`], also for a form that has the credentials in itself.
+    ///
+    /// # Errors
+    /// As [`Self::post`].
+    pub async fn submit(
+        &self,
+        authorization: Option<&str>,
+        form: String,
+    ) -> Result<HttpAnswer, FetchError> {
+        let mut request =
+            Request::post(self.path()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(authorization) = authorization {
+            let mut authorization = HeaderValue::from_str(authorization)
+                .map_err(|_| FetchError::Http("the credentials cannot be sent".to_owned()))?;
+            authorization.set_sensitive(true);
+            request = request.header(AUTHORIZATION, authorization);
+        }
         self.exchange(request, form.into()).await
     }
 

@@ -20,6 +20,7 @@ mod pem;
 mod pkcs12;
 mod reload;
 mod settings;
+mod signature;
 mod store;
 mod trust;
 
@@ -30,4 +31,5 @@ pub use issue::{Authority, Issued, Validity};
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
+pub use signature::JwtAlgorithm;
 pub use store::trust_store;

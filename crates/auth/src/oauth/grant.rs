@@ -43,7 +43,7 @@ impl ClientCredentials {
 }
 
 /// As Java's `URLEncoder` writes it.
-fn form_encoded(text: &str) -> String {
+pub(super) fn form_encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

@@ -119,29 +119,26 @@ pub(super) const KEYS: &[Key] = &[
     double("sasl.kerberos.ticket.renew.window.factor").or("0.8").per_broker().meaningless(TICKETS)
         .doc("Share of a ticket's life after which it is renewed."),
     string("sasl.oauthbearer.assertion.algorithm").or("RS256").one_of_any_case(&["ES256", "RS256"])
-        .refused("client assertions")
         .doc("Algorithm that signs the client assertion."),
-    string("sasl.oauthbearer.assertion.claim.aud").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.claim.aud").null()
         .doc("Audience claim of the client assertion."),
     int("sasl.oauthbearer.assertion.claim.exp.seconds").or("300").between(0, 86_400).low()
-        .refused("client assertions")
         .doc("Life of the client assertion."),
-    string("sasl.oauthbearer.assertion.claim.iss").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.claim.iss").null()
         .doc("Issuer claim of the client assertion."),
-    boolean("sasl.oauthbearer.assertion.claim.jti.include").or("false").refused("client assertions")
+    boolean("sasl.oauthbearer.assertion.claim.jti.include").or("false")
         .doc("Give each client assertion an id."),
     int("sasl.oauthbearer.assertion.claim.nbf.seconds").or("60").between(0, 3600).low()
-        .refused("client assertions")
         .doc("How far in the past a client assertion begins to be valid."),
-    string("sasl.oauthbearer.assertion.claim.sub").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.claim.sub").null()
         .doc("Subject claim of the client assertion."),
-    string("sasl.oauthbearer.assertion.file").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.file").null()
         .doc("File with a ready client assertion."),
-    string("sasl.oauthbearer.assertion.private.key.file").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.private.key.file").null()
         .doc("File with the key that signs the client assertion."),
-    password("sasl.oauthbearer.assertion.private.key.passphrase").null().refused("client assertions")
+    password("sasl.oauthbearer.assertion.private.key.passphrase").null()
         .doc("Passphrase of that key."),
-    string("sasl.oauthbearer.assertion.template.file").null().refused("client assertions")
+    string("sasl.oauthbearer.assertion.template.file").null()
         .doc("File with fixed headers and claims of the client assertion."),
     string("sasl.oauthbearer.client.credentials.client.id").null()
         .doc("Client id for the identity provider."),

@@ -1,21 +1,21 @@
-// An identity provider by the library oidc-provider, with one client. Prints its address, and runs until it is killed.
+// An identity provider by the library oidc-provider, with a client that has a secret and one that signs assertions with the keys
+// that the arguments name. Prints its address, and runs until it is killed.
 
+import { createPublicKey } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 
 const folder = `file://${process.env.OTTLA_CLIENTS}/node_modules/oidc-provider/lib/index.js`;
 const { default: Provider } = await import(folder);
+const keys = process.argv.slice(2).map((file) => createPublicKey(readFileSync(file)).export({ format: "jwk" }));
+const machine = { grant_types: ["client_credentials"], redirect_uris: [], response_types: [] };
 const server = createServer();
 server.listen(0, "127.0.0.1", () => {
   const issuer = `http://127.0.0.1:${server.address().port}`;
   const provider = new Provider(issuer, {
     clients: [
-      {
-        client_id: "ada",
-        client_secret: "hush",
-        grant_types: ["client_credentials"],
-        redirect_uris: [],
-        response_types: [],
-      },
+      { ...machine, client_id: "ada", client_secret: "hush" },
+      { ...machine, client_id: "bob", token_endpoint_auth_method: "private_key_jwt", jwks: { keys } },
     ],
     features: {
       clientCredentials: { enabled: true },

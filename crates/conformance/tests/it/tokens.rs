@@ -2,16 +2,21 @@
 #![allow(clippy::disallowed_methods, reason = "it writes the files that the tools read")]
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_conformance::{ensure_java, tool_class};
+use ottla_conformance::{RawClient, ensure_java, tool_class};
+use ottla_protocol::{
+    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
 use ottla_testkit::{
     Folder, IdentityProvider, Java, Kind, Node, NodeOptions, Process, Ran, note_skip, ottla_binary,
     peers_folder, run_bounded, wait_for,
 };
+use ottla_types::ErrorCode;
 use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -78,12 +83,29 @@ fn create(client: &str, address: &str, provider: &Provider, file: &str) -> Resul
     let urls = provider.allowed(&format!("file://{file}"));
     let files = format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.files={file}");
     let flags = [&SMALL[..], &[&urls, &files]].concat();
-    let arguments =
-        ["--bootstrap-server", address, "--command-config", client, "--create", "--topic", "java"];
+    let arguments = [
+        "--bootstrap-server",
+        address,
+        "--command-config",
+        client,
+        "--create",
+        "--if-not-exists",
+        "--topic",
+        "java",
+    ];
     let java = Java::find()?.with_flags(&flags);
     let theirs = java.run(tool_class("kafka-topics")?, &arguments, "", LIMIT)?;
     let mut command = Command::new(ottla_binary()?);
-    command.args(["-b", address, "--command-config", client, "topic", "create", "rust"]);
+    command.args([
+        "-b",
+        address,
+        "--command-config",
+        client,
+        "topic",
+        "create",
+        "rust",
+        "--if-not-exists",
+    ]);
     Ok([theirs, run_bounded(&mut command, "", LIMIT)?])
 }
 
@@ -102,6 +124,7 @@ fn clients_log_in_with_tokens_of_an_identity_provider() -> Result<()> {
         for ran in create(&ada, &address, &at, "")? {
             ensure!(ran.code == Some(0), "{kind:?}: {}{}", ran.stdout, ran.stderr);
         }
+        check_sessions(&address, &provider).with_context(|| format!("{kind:?}"))?;
         for (name, token) in [
             ("expired", provider.token("ada", &json!({"iat": 1, "exp": 1_000_000}))?),
             ("audience", provider.token("ada", &json!({"aud": "mail"}))?),
@@ -134,7 +157,7 @@ fn tokens_of_oidc_provider_are_taken() -> Result<()> {
     let folder = Folder::new("identity")?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/identity/provider.mjs");
     let mut command = Command::new("node");
-    command.arg(script).env("OTTLA_CLIENTS", &fetched);
+    command.arg(script).args(KEYS.map(|(_, file)| store(file))).env("OTTLA_CLIENTS", &fetched);
     let process = Process::start(&mut command, &folder.path().join("log"))?;
     let name = wait_for("the identity provider", LIMIT, || {
         let output = process.output();
@@ -147,5 +170,72 @@ fn tokens_of_oidc_provider_are_taken() -> Result<()> {
     for ran in create(&ada, &address, &at, "")? {
         ensure!(ran.code == Some(0), "{}{}\n{}", ran.stdout, ran.stderr, node.tail());
     }
+    for (algorithm, file) in KEYS {
+        let (bob, key) = asserting(&node, &at, algorithm, file)?;
+        for ran in create(&bob, &address, &at, &key)? {
+            ensure!(ran.code == Some(0), "{file}: {}{}", ran.stdout, ran.stderr);
+        }
+    }
+    Ok(())
+}
+
+/// Keys with which `bob` signs, and their algorithms.
+const KEYS: [(&str, &str); 2] = [("RS256", "version-1.pem"), ("ES256", "self-signed.pem")];
+
+fn store(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
+}
+
+/// Writes the settings of a client that signs assertions; returns their file and that of its key.
+fn asserting(node: &Node, at: &Provider, algorithm: &str, file: &str) -> Result<(String, String)> {
+    // Java takes nothing beside the key in its file.
+    let pem = fs::read_to_string(store(file))?;
+    let key = node.folder().join(file).display().to_string();
+    fs::write(&key, pem.split("-----BEGIN CERT").next().context("key")?)?;
+    let path = client(node, "bob", &at.token, "scope=\"read\"")?;
+    let settings = [
+        ("algorithm", algorithm),
+        ("private.key.file", &key),
+        ("claim.iss", "bob"),
+        ("claim.sub", "bob"),
+        ("claim.aud", &at.name),
+        ("claim.jti.include", "true"),
+    ];
+    let lines =
+        settings.map(|(name, value)| format!("sasl.oauthbearer.assertion.{name}={value}\n"));
+    fs::write(&path, fs::read_to_string(&path)? + &lines.concat())?;
+    Ok((path, key))
+}
+
+/// A login lasts as long as its token, is repeated at most once a second, and gives no rights while it is unfinished.
+fn check_sessions(address: &str, provider: &IdentityProvider) -> Result<()> {
+    let begin = |raw: &mut RawClient| {
+        let request = SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() };
+        raw.call(ApiKey::SaslHandshake, 1, &request).map(|it: SaslHandshakeResponse| it.error_code)
+    };
+    let token = provider.token("ada", &json!({}))?;
+    let log_in = |raw: &mut RawClient| {
+        ensure!(begin(raw)? == 0);
+        let auth_bytes = format!("n,,\x01auth=Bearer {token}\x01\x01").into();
+        let answer: SaslAuthenticateResponse =
+            raw.call(ApiKey::SaslAuthenticate, 2, &SaslAuthenticateRequest { auth_bytes })?;
+        ensure!(answer.error_code == 0 && 0 < answer.session_lifetime_ms, "{answer:?}");
+        Ok(())
+    };
+    let mut hasty = RawClient::connect(address)?;
+    log_in(&mut hasty)?;
+    let begun = Instant::now();
+    log_in(&mut hasty)?;
+    let refused = begin(&mut hasty)? == ErrorCode::IllegalSaslState.code();
+    ensure!(refused || Duration::from_secs(1) <= begun.elapsed(), "two logins in a second");
+    let mut unfinished = RawClient::connect(address)?;
+    let lists = |raw: &mut RawClient| {
+        raw.exchange(ApiKey::ListGroups, 0, &[]).is_ok_and(|answer| {
+            !answer.starts_with(&ErrorCode::IllegalSaslState.code().to_be_bytes())
+        })
+    };
+    log_in(&mut unfinished)?;
+    ensure!(lists(&mut unfinished) && begin(&mut unfinished)? == 0);
+    ensure!(!lists(&mut unfinished), "an unfinished login has rights");
     Ok(())
 }

@@ -1,0 +1,169 @@
+//! Assertions (RFC 7523): a client proves who it is to an identity provider with a JWT that it signs, instead of a secret.
+//!
+//! Keys, templates, the time and random bytes come in as arguments.
+
+use std::time::Duration;
+
+use base64::Engine;
+use ottla_types::{Secret, WallTime};
+use serde_json::{Map, Value};
+
+use super::grant::form_encoded;
+use super::jwt::BASE64;
+
+/// What an assertion says: Kafka's `sasl.oauthbearer.assertion.claim.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AssertionClaims {
+    /// `iss`.
+    pub issuer: Option<String>,
+    /// `sub`.
+    pub subject: Option<String>,
+    /// `aud`.
+    pub audience: Option<String>,
+    /// For how long it is valid from now on.
+    pub life: Duration,
+    /// For how long it has been valid already, for a provider whose clock is behind.
+    pub backdated: Duration,
+    /// Whether it has an id, by which a provider refuses a second use.
+    pub with_id: bool,
+}
+
+/// An assertion that still needs its signature.
+#[derive(Debug)]
+pub struct UnsignedAssertion(String);
+
+/// The template of an assertion cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it must be a JSON object with the objects `header` and `payload`")]
+pub struct InvalidTemplate;
+
+impl AssertionClaims {
+    /// Writes header and claims. As in Kafka, a template overrides issuer, subject and audience, but neither the
+    /// algorithm nor the times.
+    ///
+    /// # Errors
+    /// The template has another form.
+    pub fn write(
+        &self,
+        algorithm: &str,
+        template: Option<&str>,
+        now: WallTime,
+        random: [u8; 16],
+    ) -> Result<UnsignedAssertion, InvalidTemplate> {
+        let mut template: Map<String, Value> =
+            serde_json::from_str(template.unwrap_or("{}")).map_err(|_| InvalidTemplate)?;
+        let mut part = |name| match template.remove(name) {
+            None | Some(Value::Null) => Ok(Map::new()),
+            Some(Value::Object(part)) => Ok(part),
+            Some(_) => Err(InvalidTemplate),
+        };
+        let (mut header, mut claims) = (part("header")?, part("payload")?);
+        header.insert("alg".into(), algorithm.into());
+        header.insert("typ".into(), "JWT".into());
+        for (name, text) in [("iss", &self.issuer), ("sub", &self.subject), ("aud", &self.audience)]
+        {
+            if let Some(text) = text {
+                claims.entry(name).or_insert_with(|| text.as_str().into());
+            }
+        }
+        let times =
+            [("iat", now), ("exp", now.plus(self.life)), ("nbf", now.minus(self.backdated))];
+        claims.extend(times.map(|(name, time)| (name.into(), (time.as_millis() / 1_000).into())));
+        if self.with_id {
+            claims.insert("jti".into(), BASE64.encode(random).into());
+        }
+        let parts = [header, claims].map(|part| BASE64.encode(Value::Object(part).to_string()));
+        Ok(UnsignedAssertion(parts.join(".")))
+    }
+}
+
+impl UnsignedAssertion {
+    /// What the signature is made of.
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
+    /// The whole JWT.
+    pub fn signed(self, signature: &[u8]) -> Secret {
+        format!("{}.{}", self.0, BASE64.encode(signature)).into()
+    }
+}
+
+/// The part that an assertion plays in the request for a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AssertionRole {
+    /// It is the grant (RFC 7523, section 2.1): Kafka's `JwtBearerJwtRetriever`.
+    Grant,
+    /// It replaces the secret of client credentials (section 2.2).
+    Credentials {
+        /// Name of the client, which some providers want beside it.
+        client_id: Option<String>,
+    },
+}
+
+impl AssertionRole {
+    /// The body of the request, a form.
+    pub fn body(&self, assertion: &Secret, scope: Option<&str>) -> Secret {
+        let mut fields = match self {
+            Self::Grant => vec![
+                ("grant_type", Some("urn:ietf:params:oauth:grant-type:jwt-bearer")),
+                ("assertion", Some(assertion.expose())),
+            ],
+            Self::Credentials { client_id } => vec![
+                ("client_assertion_type", Some(CLIENT_ASSERTION)),
+                ("client_assertion", Some(assertion.expose())),
+                ("grant_type", Some("client_credentials")),
+                ("client_id", client_id.as_deref()),
+            ],
+        };
+        fields.push(("scope", scope));
+        let set = fields
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("{name}={}", form_encoded(value?))));
+        set.collect::<Vec<_>>().join("&").into()
+    }
+}
+
+const CLIENT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::jwt::Jwt;
+    use super::*;
+
+    fn write(template: &str) -> Result<UnsignedAssertion, InvalidTemplate> {
+        let claims = AssertionClaims {
+            issuer: Some("ada".into()),
+            subject: None,
+            audience: Some("set".into()),
+            life: Duration::from_secs(300),
+            backdated: Duration::from_secs(60),
+            with_id: false,
+        };
+        claims.write("ES256", Some(template), WallTime::from_millis(1_000_999), [0; 16])
+    }
+
+    #[test]
+    fn a_template_overrides_names_but_neither_times_nor_the_algorithm() {
+        let template = r#"{"header":{"kid":"k","alg":"none"},"payload":{"aud":["a"],"exp":1}}"#;
+        let token = write(template).unwrap().signed(b"sign");
+        let token = Jwt::parse(token.expose()).unwrap();
+        assert_eq!(Value::Object(token.header), json!({"kid": "k", "alg": "ES256", "typ": "JWT"}));
+        let expected = json!({"iss": "ada", "aud": ["a"], "iat": 1000, "exp": 1300, "nbf": 940});
+        assert_eq!(Value::Object(token.claims.0), expected);
+        assert_eq!(token.signature, b"sign");
+        for wrong in ["", "[]", r#"{"header":1}"#] {
+            assert!(write(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn values_stay_values_in_the_form() {
+        let body = AssertionRole::Grant.body(&"a.b.c".into(), Some("read &x=1"));
+        let expected = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer\
+                        &assertion=a.b.c&scope=read+%26x%3D1";
+        assert_eq!(body.expose(), expected);
+    }
+}
