@@ -10,6 +10,7 @@ mod footprint;
 mod joins;
 mod load;
 mod log;
+mod openssl;
 mod overload;
 mod partitions;
 mod report;

@@ -147,9 +147,8 @@ fn half_open() {
                 let mut stream = TcpStream::connect(address).unwrap();
                 stream.write_all(sent).unwrap();
                 streams.push(stream);
-                for _ in 0..20 {
-                    tokio::task::yield_now().await;
-                }
+                // The listener's other threads answer meanwhile.
+                tokio::time::sleep(Duration::from_millis(2)).await;
             }
             let cost = resident().saturating_sub(before) / CLIENTS;
             println!("a half-open handshake, {what:<8} {cost:>7} bytes");

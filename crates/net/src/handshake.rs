@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use ottla_tls::rustls::{self, pki_types::CertificateDer};
-use ottla_tls::{cipher_suite_name, distinguished_name, protocol_name};
+use ottla_tls::{ServerTls, cipher_suite_name, distinguished_name, protocol_name};
 use tokio::net::TcpStream;
 
 use crate::transport::Socket;
@@ -13,6 +13,8 @@ use crate::transport::Socket;
 /// The most that a peer may send before its handshake is done. rustls keeps it, in a buffer that then has at most 16 KiB.
 /// Chains of client certificates are the longest part; most have less than half of it.
 const RECEIVED_MAX: usize = 12 << 10;
+/// A ClientHello fits, also with a post-quantum key.
+const HELLO_LEN: usize = 4 << 10;
 
 /// What is known of a connection's encryption, and of the client that its certificate names.
 #[derive(Clone, PartialEq, Eq)]
@@ -78,9 +80,38 @@ pub(crate) async fn shake_hands(
     session: &mut rustls::Connection,
     patience: Duration,
 ) -> Result<(), HandshakeError> {
+    within(patience, exchange(stream, session)).await
+}
+
+/// The listener's side of a handshake. A client that is silent has no session yet, and so takes little memory.
+pub(crate) async fn accept(
+    stream: &TcpStream,
+    tls: &ServerTls,
+    patience: Duration,
+) -> Result<Box<rustls::Connection>, HandshakeError> {
+    let handshake = async {
+        stream.readable().await?;
+        let config = {
+            let mut hello = vec![0; HELLO_LEN];
+            let len = stream.peek(&mut hello).await?;
+            tls.config_for(hello.get(..len).unwrap_or_default())
+        };
+        let session = rustls::ServerConnection::new(config)
+            .map(|session| Box::new(rustls::Connection::from(session)));
+        let mut session = session.map_err(|error| HandshakeError::Refused(explain(&error)))?;
+        exchange(stream, &mut session).await?;
+        Ok(session)
+    };
+    within(patience, handshake).await
+}
+
+async fn within<T>(
+    patience: Duration,
+    handshake: impl Future<Output = Result<T, HandshakeError>>,
+) -> Result<T, HandshakeError> {
     let late =
         || HandshakeError::Refused(format!("no handshake within {} ms", patience.as_millis()));
-    tokio::time::timeout(patience, exchange(stream, session)).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout(patience, handshake).await.unwrap_or_else(|_| Err(late()))
 }
 
 async fn exchange(

@@ -19,6 +19,7 @@ mod buffer;
 mod connection;
 mod frame;
 mod handshake;
+mod handshake_pool;
 mod http;
 mod linger;
 mod listener;

@@ -11,6 +11,8 @@ use ottla_tls::ServerTls;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::handshake_pool::HandshakePool;
+
 /// Where and how to listen.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -98,6 +100,8 @@ pub struct BoundListener {
     also: Option<TcpListener>,
     pub(crate) address: SocketAddr,
     pub(crate) options: ListenerOptions,
+    /// Only a listener with TLS has one.
+    pub(crate) handshakes: Option<Arc<HandshakePool>>,
 }
 
 impl BoundListener {
@@ -114,13 +118,17 @@ impl BoundListener {
             if !options.host.is_empty() && address.ip().is_unspecified() {
                 bound.set_ip(address.ip());
             }
-            Ok((socket, bound))
+            let handshakes = options
+                .tls
+                .clone()
+                .map(|tls| HandshakePool::start(tls, options.handshake_max).map(Arc::new));
+            Ok((socket, bound, handshakes.transpose()?))
         });
         match opened {
-            Ok((socket, address)) => {
+            Ok((socket, address, handshakes)) => {
                 let also = other_family(&options, address)?;
                 let name = Arc::from(options.name.as_str());
-                Ok(Self { name, socket, also, address, options })
+                Ok(Self { name, socket, also, address, options, handshakes })
             }
             Err(source) => Err(BindError::Refused { listener: options.name, address, source }),
         }

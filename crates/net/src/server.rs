@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use ottla_tls::rustls::{self, ServerConfig, ServerConnection};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -17,7 +16,8 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::connection::{Activity, Connection, DrainSignal, Limits, Shared};
-use crate::handshake::{HandshakeError, TlsPeer, shake_hands};
+use crate::handshake::{HandshakeError, TlsPeer};
+use crate::handshake_pool::HandshakePool;
 use crate::listener::{BoundListener, canonical, tune};
 use crate::quota::{Arrival, ConnectionLimits, Entry, Gate, Quota};
 use crate::service::{ConnectionContext, Service};
@@ -351,7 +351,11 @@ impl<S: Service> Acceptor<S> {
     async fn run(self) {
         loop {
             match self.listener.accept().await {
-                Ok((stream, peer)) => self.accepted(stream, peer).await,
+                Ok((stream, peer)) => {
+                    self.accepted(stream, peer).await;
+                    // Requests of connected clients go before the rest of a long queue.
+                    tokio::task::yield_now().await;
+                }
                 Err(error) if is_about_one_connection(&error) => {}
                 Err(error) => {
                     // No file descriptors or memory are left: connections that end will help, retrying at once will
@@ -408,24 +412,17 @@ impl<S: Service> Acceptor<S> {
             let _ = drained.wait_for(|draining| *draining).await;
         });
         let activity = Arc::clone(&admission.activity);
-        let tls = self.listener.options.tls.as_ref().map(|tls| tls.config());
-        let patience = self.listener.options.handshake_max;
+        let handshakes = self.listener.handshakes.clone();
         let task = tokio::spawn(async move {
             // Dropped when the task ends, even if it is aborted or panics.
             let _admission = admission;
             let _closed = CountClosed(Arc::clone(&shared.stats));
-            let stream = match tls {
+            let stream = match handshakes {
                 None => Transport::Plain(stream),
-                Some(config) => {
+                Some(pool) => {
                     // Boxed, because plain connections would otherwise have its memory too.
-                    let secured = Box::pin(secure(
-                        &shared,
-                        &mut context,
-                        stream,
-                        config,
-                        patience,
-                        &mut drain,
-                    ));
+                    let secured =
+                        Box::pin(secure(&shared, &mut context, stream, &pool, &mut drain));
                     let Some(stream) = secured.await else { return };
                     stream
                 }
@@ -441,27 +438,19 @@ async fn secure<S>(
     shared: &Shared<S>,
     context: &mut ConnectionContext,
     stream: TcpStream,
-    config: Arc<ServerConfig>,
-    patience: Duration,
+    pool: &HandshakePool,
     stopping: &mut DrainSignal,
 ) -> Option<Transport> {
     let (listener, peer) = (&context.listener, context.peer);
-    let mut session = match ServerConnection::new(config) {
-        Ok(session) => rustls::Connection::from(session),
-        Err(error) => {
-            tracing::error!(%listener, %peer, %error, "connection closed: TLS cannot begin");
-            return None;
-        }
-    };
     let done = tokio::select! {
-        done = shake_hands(&stream, &mut session, patience) => done,
+        done = pool.shake_hands(stream) => done,
         () = stopping => return None,
     };
     match done {
-        Ok(()) => {
+        Ok((stream, session)) => {
             NetStats::add(&shared.stats.handshakes, 1);
             context.tls = Some(TlsPeer::of(&session));
-            Some(Transport::Tls(Box::new(split(stream, session, &shared.pool))))
+            Some(Transport::Tls(Box::new(split(stream, *session, &shared.pool))))
         }
         Err(HandshakeError::Refused(reason)) => {
             NetStats::add(&shared.stats.failed_handshakes, 1);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ottla_tls::rustls::{self, ClientConnection, ServerConnection};
+use ottla_tls::rustls::{self, ClientConnection};
 use ottla_tls::{ClientTls, ServerTls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::handshake::shake_hands;
+use crate::handshake::{accept, shake_hands};
 use crate::transport::{TlsReader, TlsWriter, split};
 
 /// TLS over TCP, whose handshake is done.
@@ -36,8 +36,10 @@ impl TlsStream {
         tls: &ServerTls,
         patience: Duration,
     ) -> io::Result<Self> {
-        let session = ServerConnection::new(tls.config()).map_err(io::Error::other)?;
-        Self::after_handshake(stream, session.into(), patience).await
+        let session = accept(&stream, tls, patience)
+            .await
+            .map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(Self::of(stream, *session))
     }
 
     /// The client's side of a connection to `host`.
@@ -53,18 +55,15 @@ impl TlsStream {
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = name.try_into().map_err(io::Error::other)?;
         let session = ClientConnection::new(tls.config(), name).map_err(io::Error::other)?;
-        Self::after_handshake(stream, session.into(), patience).await
-    }
-
-    async fn after_handshake(
-        stream: TcpStream,
-        mut session: rustls::Connection,
-        patience: Duration,
-    ) -> io::Result<Self> {
+        let mut session = session.into();
         let shaken = shake_hands(&stream, &mut session, patience).await;
         shaken.map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(Self::of(stream, session))
+    }
+
+    fn of(stream: TcpStream, session: rustls::Connection) -> Self {
         let (reader, writer) = split(stream, session, &Arc::default());
-        Ok(Self { reader, writer })
+        Self { reader, writer }
     }
 }
 

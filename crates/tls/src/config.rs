@@ -6,11 +6,11 @@ use ottla_types::WallTime;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    CipherSuite, ClientConfig, ProtocolVersion, ServerConfig, SignatureScheme,
+    CipherSuite, ClientConfig, NamedGroup, ProtocolVersion, ServerConfig, SignatureScheme,
     SupportedProtocolVersion,
 };
 
@@ -36,7 +36,7 @@ impl TlsSettings {
     /// # Errors
     /// A store cannot be used, or settings contradict each other; the text names the file and the cause.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        server(self, &Stores::load(self)?)
+        server(self, &Stores::load(self)?, Curves::All)
     }
 
     /// The configuration of connections to other nodes. Its stores are read now.
@@ -80,12 +80,40 @@ impl TlsSettings {
     }
 }
 
+/// The curves on which a listener exchanges keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Curves {
+    All,
+    /// X25519 and P-256. rustls demands P-384 of every client that has it, which costs a second round trip and ten times the
+    /// work.
+    Fast,
+}
+
+impl Curves {
+    /// The curves for a client whose connection begins with these bytes.
+    pub(crate) fn for_hello(mut bytes: &[u8]) -> Self {
+        let mut acceptor = Acceptor::default();
+        let hello = acceptor.read_tls(&mut bytes).ok().and_then(|_| acceptor.accept().ok()?);
+        let offered = hello
+            .as_ref()
+            .and_then(|hello| hello.client_hello().named_groups())
+            .unwrap_or_default();
+        if offered.iter().any(|group| FAST_CURVES.contains(group)) { Self::Fast } else { Self::All }
+    }
+}
+
+const FAST_CURVES: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
+
 /// The listener's configuration, from stores that are read.
 pub(crate) fn server(
     settings: &TlsSettings,
     stores: &Stores,
+    curves: Curves,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let provider = provider(settings)?;
+    let mut provider = provider(settings)?;
+    if curves == Curves::Fast {
+        Arc::make_mut(&mut provider).kx_groups.retain(|group| FAST_CURVES.contains(&group.name()));
+    }
     let identity = stores.identity.as_ref();
     let identity = identity.ok_or_else(|| {
         TlsError::Setting(
@@ -152,6 +180,8 @@ fn unusable(error: rustls::Error) -> TlsError {
 )]
 fn provider(settings: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
     let mut provider = ring::default_provider();
+    // As Java and openssl, a client offers the fast curves first.
+    provider.kx_groups.sort_by_key(|group| !FAST_CURVES.contains(&group.name()));
     if !settings.cipher_suites.is_empty() {
         let all = std::mem::take(&mut provider.cipher_suites);
         let named = |name: &String| {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::certificate::{Certificate, CertificateFacts, certificate_facts};
-use crate::config;
+use crate::config::{self, Curves};
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
 use crate::store::{Identity, Stores};
@@ -26,12 +26,19 @@ pub type ClientTls = Reloadable<ClientConfig>;
 
 /// A configuration that is read by each new connection, and swapped whole. Connections that exist keep theirs.
 pub struct Reloadable<C> {
-    config: ArcSwap<C>,
+    configs: ArcSwap<Configs<C>>,
     loaded: Mutex<(TlsSettings, Stores)>,
     build: Build<C>,
 }
 
-type Build<C> = fn(&TlsSettings, &Stores) -> Result<Arc<C>, TlsError>;
+struct Configs<C> {
+    /// Works with every peer.
+    any: Arc<C>,
+    /// A listener's for clients that have [`Curves::Fast`].
+    fast: Option<Arc<C>>,
+}
+
+type Build<C> = fn(&TlsSettings, &Stores) -> Result<Configs<C>, TlsError>;
 
 impl Reloadable<ServerConfig> {
     /// Reads the stores of a listener.
@@ -39,7 +46,18 @@ impl Reloadable<ServerConfig> {
     /// # Errors
     /// As [`TlsSettings::server_config`].
     pub fn server(settings: TlsSettings) -> Result<Self, TlsError> {
-        Self::new(settings, config::server)
+        Self::new(settings, |settings, stores| {
+            let with = |curves| config::server(settings, stores, curves);
+            Ok(Configs { any: with(Curves::All)?, fast: Some(with(Curves::Fast)?) })
+        })
+    }
+
+    /// The configuration with the cheapest handshake for a client that has sent these first bytes. If they are no whole
+    /// ClientHello it is [`Self::config`].
+    pub fn config_for(&self, hello: &[u8]) -> Arc<ServerConfig> {
+        let configs = self.configs.load();
+        let fast = configs.fast.as_ref().filter(|_| Curves::for_hello(hello) == Curves::Fast);
+        Arc::clone(fast.unwrap_or_else(|| &configs.any))
     }
 }
 
@@ -49,20 +67,22 @@ impl Reloadable<ClientConfig> {
     /// # Errors
     /// As [`TlsSettings::client_config`].
     pub fn client(settings: TlsSettings) -> Result<Self, TlsError> {
-        Self::new(settings, config::client)
+        Self::new(settings, |settings, stores| {
+            Ok(Configs { any: config::client(settings, stores)?, fast: None })
+        })
     }
 }
 
 impl<C> Reloadable<C> {
     fn new(settings: TlsSettings, build: Build<C>) -> Result<Self, TlsError> {
         let stores = Stores::load(&settings)?;
-        let config = ArcSwap::new(build(&settings, &stores)?);
-        Ok(Self { config, loaded: Mutex::new((settings, stores)), build })
+        let configs = ArcSwap::from_pointee(build(&settings, &stores)?);
+        Ok(Self { configs, loaded: Mutex::new((settings, stores)), build })
     }
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<C> {
-        self.config.load_full()
+        Arc::clone(&self.configs.load().any)
     }
 
     /// What the own certificate says; `None` without one. Of several, it is the one that expires first.
@@ -109,7 +129,7 @@ impl<C> Reloadable<C> {
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
-        self.config.store((self.build)(&settings, &stores)?);
+        self.configs.store(Arc::new((self.build)(&settings, &stores)?));
         *loaded = (settings, stores);
         Ok(true)
     }

@@ -72,6 +72,31 @@ fn outcome(server: &TlsSettings, client: &TlsSettings, host: &str) -> Result<Con
 }
 
 #[test]
+fn keys_are_exchanged_on_the_cheapest_curve() {
+    let tls = ServerTls::server(pem_keys("server.pem")).unwrap();
+    let chosen = |client: Arc<ClientConfig>| {
+        let mut hello = Vec::new();
+        ClientConnection::new(client, "localhost".try_into().unwrap())
+            .unwrap()
+            .write_tls(&mut hello)
+            .unwrap();
+        let mut server = ServerConnection::new(tls.config_for(&hello)).unwrap();
+        server.read_tls(&mut &hello[..]).unwrap();
+        server.process_new_packets().unwrap();
+        server.negotiated_key_exchange_group().unwrap().name().as_str()
+    };
+    let usual = client("ca.pem").client_config().unwrap();
+    let mut strict = Arc::clone(usual.crypto_provider());
+    assert_eq!(chosen(usual), Some("X25519"));
+    Arc::make_mut(&mut strict).kx_groups = vec![rustls::crypto::ring::kx_group::SECP384R1];
+    let strict =
+        ClientConfig::builder_with_provider(strict).with_safe_default_protocol_versions().unwrap();
+    let strict =
+        strict.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    assert_eq!(chosen(Arc::new(strict)), Some("secp384r1"));
+}
+
+#[test]
 fn a_server_is_trusted_as_by_java() {
     let unknown = "invalid peer certificate: UnknownIssuer";
     for (keys, trust, host, refusal) in [

@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     /// Only contestants with this in their name.
     #[arg(long)]
     only: Option<String>,
-    /// Over TLS 1.3.
+    /// Over TLS 1.3, and beside what openssl takes for the same bytes.
     #[arg(long)]
     tls: bool,
 }
@@ -55,9 +55,9 @@ pub(crate) const CONTESTANTS: &[Contestant] = &[
     },
 ];
 
-const KIB: &str = "produce 1 KiB";
+pub(super) const KIB: &str = "produce 1 KiB";
 const SMALL: &str = "produce 100 B";
-const CONSUME: &str = "consume 1 KiB";
+pub(super) const CONSUME: &str = "consume 1 KiB";
 
 /// The longest one tool may run.
 const TOOL_LIMIT: Duration = Duration::from_secs(900);
@@ -76,6 +76,9 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
             let node =
                 if arguments.tls { start_encrypted(contestant)? } else { start_plain(contestant)? };
             runs.extend(measure(&java, node, contestant.name, round, arguments.thousands * 1000)?);
+        }
+        if arguments.tls {
+            runs.extend(super::openssl::measure(round, arguments.thousands * 1000)?);
         }
     }
     let table = report::table(&runs);
