@@ -33,6 +33,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
     ("kafka-groups", "org.apache.kafka.tools.GroupsCommand"),
     ("kafka-storage", "kafka.tools.StorageTool"),
+    ("kafka-delegation-tokens", "org.apache.kafka.tools.DelegationTokenCommand"),
     ("kafka-acls", "org.apache.kafka.tools.AclCommand"),
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];

@@ -72,6 +72,11 @@ fn scala_hash(text: &str) -> u32 {
     hash ^ (hash >> 10)
 }
 
+/// `List.toString`.
+pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    format!("[{}]", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
+}
+
 /// `Double.toString`.
 pub(crate) fn double(value: f64) -> String {
     if value == 0.0 || !value.is_finite() || (1e-3..1e7).contains(&value.abs()) {

@@ -13,6 +13,7 @@ mod connect;
 mod early_exit;
 mod feature_levels;
 mod java;
+mod java_time;
 mod joptsimple;
 mod json_file;
 mod missing_topics;
@@ -67,10 +68,12 @@ pub enum Tool {
     MetadataQuorum,
     /// `kafka-reassign-partitions`
     ReassignPartitions,
+    /// `kafka-delegation-tokens`
+    DelegationTokens,
 }
 
 /// The tools and their names; a link may end in `.sh`.
-const TOOLS: [(&str, Tool); 18] = [
+const TOOLS: [(&str, Tool); 19] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
     ("kafka-cluster", Tool::Cluster),
@@ -78,6 +81,7 @@ const TOOLS: [(&str, Tool); 18] = [
     ("kafka-console-consumer", Tool::ConsoleConsumer),
     ("kafka-console-producer", Tool::ConsoleProducer),
     ("kafka-consumer-groups", Tool::ConsumerGroups),
+    ("kafka-delegation-tokens", Tool::DelegationTokens),
     ("kafka-delete-records", Tool::DeleteRecords),
     ("kafka-dump-log", Tool::DumpLog),
     ("kafka-features", Tool::Features),
@@ -92,11 +96,10 @@ const TOOLS: [(&str, Tool); 18] = [
 ];
 
 /// Kafka's scripts that are not supported, with the `ottla` command that replaces them.
-const UNSUPPORTED: [(&str, &str); 17] = [
+const UNSUPPORTED: [(&str, &str); 16] = [
     ("kafka-client-metrics", "ottla config alter client-metrics"),
     ("kafka-console-share-consumer", ""),
     ("kafka-consumer-perf-test", ""),
-    ("kafka-delegation-tokens", ""),
     ("kafka-e2e-latency", ""),
     ("kafka-metadata-shell", "ottla metadata"),
     ("kafka-producer-perf-test", ""),

@@ -7,6 +7,7 @@ mod configs;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod delegation_tokens;
 mod delete_records;
 mod dump_log;
 mod features;
@@ -46,6 +47,9 @@ pub(crate) async fn run(
             (broker_api_versions::OPTIONS, broker_api_versions::run(arguments).await)
         }
         Tool::ConsumerGroups => (consumer_groups::OPTIONS, consumer_groups::run(arguments).await),
+        Tool::DelegationTokens => {
+            (delegation_tokens::OPTIONS, delegation_tokens::run(arguments).await)
+        }
         Tool::DeleteRecords => (delete_records::OPTIONS, delete_records::run(arguments).await),
         Tool::LeaderElection => (leader_election::OPTIONS, leader_election::run(arguments).await),
         Tool::ReassignPartitions => {

@@ -31,6 +31,7 @@ const CASES: &[(&str, &str)] = &[
     ("features", include_str!("names/features.txt")),
     ("quorum", include_str!("names/quorum.txt")),
     ("storage", include_str!("names/storage.txt")),
+    ("tokens", include_str!("names/tokens.txt")),
     ("dump", include_str!("names/dump.txt")),
 ];
 

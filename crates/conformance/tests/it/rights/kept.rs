@@ -1,12 +1,13 @@
 //! Users and their rights on disk: Apache Kafka and Ottla take turns on one directory, and each takes over the ACLs, SCRAM users
 //! and delegation tokens that the other has written.
 
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::ensure_java;
 use ottla_conformance::script::{Entrance, Side, differences};
+use ottla_conformance::{Tools, ensure_java};
 use ottla_testkit::codec::from_hex;
 use ottla_testkit::wire::to_base64;
 use ottla_testkit::{Kind, Node, NodeOptions, Ran, ottla_binary, run_bounded, wait_until};
@@ -38,6 +39,48 @@ fn users_and_rights_go_from_kafka_to_ottla_and_back() -> Result<()> {
         node.stop()?;
     }
     Ok(())
+}
+
+#[test]
+fn kafka_delegation_tokens_by_its_name_shows_what_kafkas_own_shows() -> Result<()> {
+    ensure_java!();
+    let node = Node::start(Kind::target(), options())?;
+    let file = node.folder().join("client");
+    let login = format!("{PLAIN} username=\"root\" password=\"{PASSWORD}\";");
+    std::fs::write(
+        &file,
+        format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}"),
+    )?;
+    let reach = [
+        "--bootstrap-server",
+        node.listener("LOGIN")?,
+        "--command-config",
+        file.to_str().context("path")?,
+    ];
+    let words = |line: &str| {
+        reach.into_iter().chain(line.split(' ')).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let tool = "kafka-delegation-tokens";
+    let ours = |line: &str| {
+        let ran =
+            run_bounded(Command::new(ottla_binary()?).arg0(tool).args(words(line)), "", LIMIT)?;
+        ensure!(ran.code == Some(0), "{line}: {ran:?}");
+        Ok(ran.stdout)
+    };
+    let shows = |text: &str| {
+        wait_until(text, LIMIT, || ours("--describe").is_ok_and(|all| all.contains(text)))
+    };
+    let made = ours("--create --max-life-time-period -1 --renewer-principal User:ada")?;
+    let row = made.lines().last().context("no token")?;
+    shows(row)?;
+    let of_root = "--describe --owner-principal User:root";
+    assert_eq!(Tools::start(node.folder())?.run(tool, &words(of_root), "")?.stdout, ours(of_root)?);
+    let hmac = row.split_whitespace().nth(1).context("no hmac")?;
+    let renewed = ours(&format!("--renew --hmac {hmac} --renew-time-period 3600000"))?;
+    ensure!(!renewed.contains(hmac));
+    shows(renewed.split_whitespace().last().context("no date")?)?;
+    ours(&format!("--expire --hmac {hmac} --expiry-time-period -1"))?;
+    shows("Total number of tokens : 0")
 }
 
 fn options() -> NodeOptions {

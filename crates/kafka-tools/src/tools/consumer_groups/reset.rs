@@ -1,7 +1,6 @@
 //! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of groups without members.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_client::{Admin, OffsetSpec};
 use ottla_console::saved_offsets::{self, Plans, Unusable};
@@ -11,6 +10,7 @@ use super::describe::ends;
 use super::{Partitions, SCENARIOS, chosen_once, error, of_runtime};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::{hash_order_by, partition_hash};
+use crate::java_time::{millis_of_date, millis_of_duration, now};
 use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
 
@@ -271,11 +271,6 @@ async fn since(admin: &Admin, partitions: &Partitions, millis: i64) -> ToolResul
     Ok(plan)
 }
 
-fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
-
 /// Sorts partitions in the order of a Java `HashMap`.
 fn partition_order<T>(items: &mut [T], key: impl Fn(&T) -> &(String, PartitionIndex)) {
     hash_order_by(items, 16, |item| {
@@ -328,133 +323,9 @@ fn quoted(cell: &str) -> String {
     cell.to_owned()
 }
 
-fn runtime(message: String) -> EarlyExit {
-    EarlyExit::Exception { class: "java.lang.RuntimeException".to_owned(), message }
-}
-
-/// `YYYY-MM-DDThh:mm:ss.sss`, then nothing (UTC), `Z`, or an offset such as `+02:00`.
-fn millis_of_date(text: &str) -> ToolResult<i64> {
-    let wrong = |what: &str| runtime(format!("java.text.ParseException: {what}"));
-    let Some((date, rest)) = text.split_once('T') else {
-        return Err(wrong(
-            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
-        ));
-    };
-    let parsed = || -> Option<i64> {
-        let at = rest.find(['+', '-', 'Z']).unwrap_or(rest.len());
-        let (time, zone) = rest.split_at_checked(at)?;
-        let date: Vec<i64> = date.split('-').map(str::parse).collect::<Result<_, _>>().ok()?;
-        let [year, month, day] = date[..] else { return None };
-        let (clock, millis) = time.split_once('.')?;
-        let clock: Vec<i64> = clock.split(':').map(str::parse).collect::<Result<_, _>>().ok()?;
-        let [hour, minute, second] = clock[..] else { return None };
-        let millis: i64 = millis.parse().ok().filter(|_| millis.len() <= 3)?;
-        let valid = (1..=12).contains(&month)
-            && (1..=days_of(year, month)).contains(&day)
-            && (0..24).contains(&hour)
-            && (0..60).contains(&minute)
-            && (0..60).contains(&second);
-        let seconds =
-            (days_since_epoch(year, month, day) * 24 + hour) * 3600 + minute * 60 + second;
-        valid.then_some((seconds - zone_seconds(zone)?) * 1000 + millis)
-    };
-    parsed().ok_or_else(|| wrong(&format!("Unparseable date: \"{text}\"")))
-}
-
-fn zone_seconds(zone: &str) -> Option<i64> {
-    let Some((sign, digits)) = zone.split_at_checked(1) else { return Some(0) };
-    let digits = digits.replace(':', "");
-    let number =
-        |range: std::ops::Range<usize>| digits.get(range).and_then(|t| t.parse::<i64>().ok());
-    let seconds = match digits.len() {
-        0 if sign == "Z" => 0,
-        2 => number(0..2)? * 3600,
-        4 => number(0..2)? * 3600 + number(2..4)? * 60,
-        _ => return None,
-    };
-    Some(if sign == "-" { -seconds } else { seconds })
-}
-
-fn days_of(year: i64, month: i64) -> i64 {
-    let (next_year, next) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    days_since_epoch(next_year, next, 1) - days_since_epoch(year, month, 1)
-}
-
-/// Days since 1970-01-01 in the Gregorian calendar. The calculation lets years begin in March, so that
-/// the leap day is the last day.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + of_year
-        - 719_468
-}
-
-/// `PnDTnHnMn.nS`, in milliseconds, as `java.time.Duration` reads it.
-fn millis_of_duration(text: &str) -> ToolResult<i64> {
-    let parsed = || -> Option<i64> {
-        let upper = text.to_uppercase();
-        let (sign, body) = match upper.strip_prefix('-') {
-            Some(body) => (-1.0, body),
-            None => (1.0, upper.strip_prefix('+').unwrap_or(&upper)),
-        };
-        let body =
-            body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
-        let (days, time) = body.split_once('T').unwrap_or((body, ""));
-        let mut millis = 0.0;
-        let mut read = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
-            for (unit, each) in units {
-                if let Some((number, after)) = rest.split_once(*unit) {
-                    let whole = *unit == 'S' || !number.contains('.');
-                    millis += number.parse::<f64>().ok().filter(|n| whole && n.is_finite())? * each;
-                    rest = after;
-                }
-            }
-            rest.is_empty().then_some(())
-        };
-        read(days, &[('D', 86_400_000.0)])?;
-        read(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-        #[expect(clippy::cast_possible_truncation, reason = "saturates, as centuries may")]
-        Some((sign * millis) as i64)
-    };
-    parsed().ok_or_else(|| EarlyExit::Exception {
-        class: "java.time.format.DateTimeParseException".to_owned(),
-        message: "Text cannot be parsed to a Duration".to_owned(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dates() {
-        let check = |text: &str, expected: Option<i64>| {
-            assert_eq!(millis_of_date(text).ok(), expected, "{text}");
-        };
-        check("1970-01-01T00:00:00.000", Some(0));
-        check("2024-02-29T12:00:00.250Z", Some(1_709_208_000_250));
-        check("2026-11-23T10:00:00.000+02:00", Some(1_795_420_800_000));
-        check("2026-11-23T10:00:00.000-0130", Some(1_795_433_400_000));
-        check("1969-12-31T23:59:59.999Z", Some(-1));
-        for wrong in ["", "2026-11-23", "2026-11-23T10:00:00", "2026-02-29T10:00:00.000", "xTy"] {
-            check(wrong, None);
-        }
-    }
-
-    #[test]
-    fn durations() {
-        let check = |text: &str, expected: Option<i64>| {
-            assert_eq!(millis_of_duration(text).ok(), expected, "{text}");
-        };
-        check("P1D", Some(86_400_000));
-        check("PT1H30M", Some(5_400_000));
-        check("p1dt2h3m4.5s", Some(93_784_500));
-        check("-PT1S", Some(-1000));
-        for wrong in ["", "P", "PT", "1D", "P1H", "PT1.5H", "PT1S2H"] {
-            check(wrong, None);
-        }
-    }
 
     #[test]
     fn partitions_of_arguments() {

@@ -1,0 +1,105 @@
+//! Dates and durations as Java reads and prints them.
+
+use chrono::{DateTime, Local, Utc};
+
+use crate::early_exit::{EarlyExit, ToolResult};
+
+/// Milliseconds since 1970.
+pub(crate) fn now() -> i64 {
+    Utc::now().timestamp_millis()
+}
+
+/// A moment in this machine's time zone, by a valid format of `strftime`.
+pub(crate) fn local(millis: i64, format: &str) -> String {
+    let time = DateTime::from_timestamp_millis(millis).map(|time| time.with_timezone(&Local));
+    time.map_or_else(|| millis.to_string(), |time| time.format(format).to_string())
+}
+
+/// `YYYY-MM-DDThh:mm:ss.sss`, then nothing (UTC), `Z`, or an offset such as `+02:00`.
+pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
+    let wrong = |what: &str| EarlyExit::Exception {
+        class: "java.lang.RuntimeException".to_owned(),
+        message: format!("java.text.ParseException: {what}"),
+    };
+    if !text.contains('T') {
+        return Err(wrong(
+            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
+        ));
+    }
+    let parsed = || {
+        let (seconds, rest) = text.split_once('.')?;
+        let (millis, zone) = rest.find(['+', '-', 'Z']).map_or((rest, "Z"), |at| rest.split_at(at));
+        // To Java `.5` is five milliseconds, not a fraction.
+        let millis: i64 = millis.parse().ok().filter(|_| millis.len() <= 3)?;
+        let time = DateTime::parse_from_str(&format!("{seconds}{zone}"), "%Y-%m-%dT%H:%M:%S%#z");
+        Some(time.ok()?.timestamp_millis() + millis)
+    };
+    parsed().ok_or_else(|| wrong(&format!("Unparseable date: \"{text}\"")))
+}
+
+/// `PnDTnHnMn.nS`, in milliseconds, as `java.time.Duration` reads it.
+pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
+    let parsed = || -> Option<i64> {
+        let upper = text.to_uppercase();
+        let (sign, body) = match upper.strip_prefix('-') {
+            Some(body) => (-1.0, body),
+            None => (1.0, upper.strip_prefix('+').unwrap_or(&upper)),
+        };
+        let body =
+            body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
+        let (days, time) = body.split_once('T').unwrap_or((body, ""));
+        let mut millis = 0.0;
+        let mut read = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
+            for (unit, each) in units {
+                if let Some((number, after)) = rest.split_once(*unit) {
+                    let whole = *unit == 'S' || !number.contains('.');
+                    millis += number.parse::<f64>().ok().filter(|n| whole && n.is_finite())? * each;
+                    rest = after;
+                }
+            }
+            rest.is_empty().then_some(())
+        };
+        read(days, &[('D', 86_400_000.0)])?;
+        read(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
+        #[expect(clippy::cast_possible_truncation, reason = "saturates, as centuries may")]
+        Some((sign * millis) as i64)
+    };
+    parsed().ok_or_else(|| EarlyExit::Exception {
+        class: "java.time.format.DateTimeParseException".to_owned(),
+        message: "Text cannot be parsed to a Duration".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates() {
+        let check = |text: &str, expected: Option<i64>| {
+            assert_eq!(millis_of_date(text).ok(), expected, "{text}");
+        };
+        check("1970-01-01T00:00:00.000", Some(0));
+        check("2024-02-29T12:00:00.250Z", Some(1_709_208_000_250));
+        check("2026-11-23T10:00:00.000+02:00", Some(1_795_420_800_000));
+        check("2026-11-23T10:00:00.000-0130", Some(1_795_433_400_000));
+        check("1969-12-31T23:59:59.999Z", Some(-1));
+        for wrong in ["", "2026-11-23", "2026-11-23T10:00:00", "2026-02-29T10:00:00.000", "xTy"] {
+            check(wrong, None);
+        }
+    }
+
+    #[test]
+    fn durations() {
+        let check = |text: &str, expected: Option<i64>| {
+            assert_eq!(millis_of_duration(text).ok(), expected, "{text}");
+        };
+        check("P1D", Some(86_400_000));
+        check("PT1H30M", Some(5_400_000));
+        check("p1dt2h3m4.5s", Some(93_784_500));
+        check("-PT1S", Some(-1000));
+        for wrong in ["", "P", "PT", "1D", "P1H", "PT1.5H", "PT1S2H"] {
+            check(wrong, None);
+        }
+    }
+}
