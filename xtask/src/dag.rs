@@ -11,8 +11,8 @@ use crate::workspace::{self, Package};
 const LAYERS: &[(&str, &[&str])] = &[
     ("foundation", &["codec", "types", "sys", "metrics"]),
     ("format", &["config", "record", "schema", "protocol"]),
-    ("machinery", &["log", "coordinator"]),
-    ("core", &["replica", "quorum", "metadata", "group", "txn", "quota", "auth", "history"]),
+    ("machinery", &["log", "coordinator", "quota"]),
+    ("core", &["replica", "quorum", "metadata", "group", "txn", "auth", "history"]),
     ("tls", &["tls"]),
     ("net", &["net"]),
     ("client", &["client"]),

@@ -26,6 +26,10 @@ pub use oauth::{
     TokenLife, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
     unsecured_token,
 };
+/// Deprecated here: take it from `ottla-quota`.
+pub use ottla_quota::{
+    ClientRate, Quota, QuotaKind, QuotaRules, QuotaTable, ReplicationQuota, TokenBucket, Window,
+};
 pub use plain::{PlainError, PlainMessage};
 pub use principal::{InvalidPrincipal, Principal};
 pub use scram::{

@@ -34,3 +34,5 @@ pub use record::Record;
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/metadata.schema");
+#[allow(deprecated, reason = "for programs that still use it")]
+pub use image::KeptKey;

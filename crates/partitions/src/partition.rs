@@ -481,9 +481,9 @@ impl Partition {
         let replica = usable(&mut state.replica)?;
         match replica.role() {
             // The new leader may have other records at these offsets.
-            Role::Follower { .. } => Err(ErrorCode::NotLeaderOrFollower),
+            Role::Follower { alone: false, .. } => Err(ErrorCode::NotLeaderOrFollower),
             _ if replica.high_watermark() >= offset => Ok(()),
-            Role::Only { .. } => Err(ErrorCode::NotLeaderOrFollower),
+            Role::Follower { .. } => Err(ErrorCode::NotLeaderOrFollower),
             Role::Leader(_) if replica.check_min_isr().is_err() => {
                 Err(ErrorCode::NotEnoughReplicasAfterAppend)
             }

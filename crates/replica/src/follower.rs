@@ -40,7 +40,7 @@ pub fn truncation(
 /// The leader no longer knows the epochs before that offset, so it is unknown whether these records
 /// were ever committed. If they stayed, a crash that loses the follower's new log start would make
 /// them visible again.
-pub(crate) fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leaders_start: Offset) -> bool {
+pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leaders_start: Offset) -> bool {
     let older = log.last_epoch.is_some_and(|last| last < epoch);
     older && log.start < log.end && log.end == leaders_start
 }

@@ -24,7 +24,7 @@ mod replica;
 mod role;
 
 pub use fetcher::{FetchPlan, Fetcher, Position};
-pub use follower::{EpochEnd, truncation};
+pub use follower::{EpochEnd, is_forgotten, truncation};
 pub use leader::{
     Assignment, Changed, Fetched, IsrAnswer, IsrRequest, Leader, Rules, UnknownReplica,
 };
@@ -32,4 +32,4 @@ pub use replica::{
     Changes, CutError, FollowError, FromLeader, Replica, Settings, Standing, TooFewInSync,
     Truncated,
 };
-pub use role::{Durability, Replication, Role, Turn, check_epoch};
+pub use role::{Durability, LogPlace, Replication, Role, Turn, check_epoch, diverges};

@@ -71,6 +71,8 @@ pub struct Replica<S: Storage> {
     settings: Settings,
     /// The log is about to be truncated, so that its recovery point must not be trusted.
     to_be_cut: bool,
+    /// The only replica has just lost the leadership, and the running sync still commits its last records.
+    commits_last: bool,
 }
 
 impl<S: Storage> Replica<S> {
@@ -89,7 +91,8 @@ impl<S: Storage> Replica<S> {
         }
         let known = checkpoint.unwrap_or_default();
         let high_watermark = known.clamp(log.log_start_offset(), log.end_offset());
-        let mut replica = Self { log, role, high_watermark, settings, to_be_cut: false };
+        let mut replica =
+            Self { log, role, high_watermark, settings, to_be_cut: false, commits_last: false };
         if replica.role.is_alone() {
             replica.high_watermark = replica.durable_to();
         }
@@ -127,7 +130,7 @@ impl<S: Storage> Replica<S> {
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
-            Role::Follower { .. } | Role::Only { .. } => None,
+            Role::Follower { .. } => None,
         }
     }
 
@@ -176,12 +179,7 @@ impl<S: Storage> Replica<S> {
     /// Whether the high watermark may still rise to the end of the log, so that a producer can wait
     /// for it: this broker leads, or the running sync commits the last records of its leadership.
     pub fn may_commit(&self) -> bool {
-        let commits = match self.role {
-            Role::Leader(_) => true,
-            Role::Only { commits, .. } => commits,
-            Role::Follower { .. } => false,
-        };
-        commits && !self.log.is_failed()
+        (self.leader().is_some() || self.commits_last) && !self.log.is_failed()
     }
 
     /// Compares the log with a reader that wants `offset` next and whose last record is of the epoch
@@ -218,15 +216,16 @@ impl<S: Storage> Replica<S> {
     pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
         let epoch = new.assignment.leader_epoch;
         assert!(self.role.epoch() <= epoch, "leader epoch {epoch} after {}", self.role.epoch());
-        let (led, end) = (self.leader().is_some(), self.log.end_offset());
+        let end = self.log.end_offset();
         let turn = self.role.follow(new, end, now);
         match turn {
             Turn::LeadsOn => {}
             Turn::Leads => self.log.start_epoch(epoch),
-            Turn::Follows => {
-                if let Role::Only { commits, .. } = &mut self.role {
-                    *commits = led && !self.log.is_failed() && self.high_watermark < end;
-                }
+            Turn::Follows { led } => {
+                self.commits_last = led
+                    && self.role.is_alone()
+                    && !self.log.is_failed()
+                    && self.high_watermark < end;
                 return (turn, Changes::default());
             }
         }
@@ -258,7 +257,7 @@ impl<S: Storage> Replica<S> {
         let changes = self.advance();
         let isr_wanted = match &mut self.role {
             Role::Leader(leader) => leader.expand(self.high_watermark),
-            Role::Follower { .. } | Role::Only { .. } => false,
+            Role::Follower { .. } => false,
         };
         Changes { isr_wanted, ..changes }
     }

@@ -47,13 +47,13 @@ impl Durability {
 
 /// State of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogPlace {
+pub struct LogPlace {
     /// First offset.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// Next offset.
-    pub(crate) end: Offset,
+    pub end: Offset,
     /// Epoch of the last record, or of a later leadership without records.
-    pub(crate) last_epoch: Option<LeaderEpoch>,
+    pub last_epoch: Option<LeaderEpoch>,
 }
 
 /// Role of this broker for the partition.
@@ -67,17 +67,11 @@ pub enum Role {
         epoch: LeaderEpoch,
         /// The leader, if there is one.
         leader: Option<NodeId>,
+        /// There is no leader and no other replica, so that all durable records are committed.
+        alone: bool,
         /// Number of committed records that this broker lacks, once the leader has sent its high
         /// watermark.
         lag: Option<u64>,
-    },
-    /// There is no leader and no other replica, so that all durable records are committed.
-    Only {
-        /// Epoch of the last leader.
-        epoch: LeaderEpoch,
-        /// Whether this broker has just lost the leadership, and the running sync still commits the
-        /// last records of it.
-        commits: bool,
     },
 }
 
@@ -90,23 +84,28 @@ pub enum Turn {
     /// so that followers with records of a later epoch find out where to truncate.
     Leads,
     /// Follows another broker, or waits for a leader.
-    Follows,
+    Follows {
+        /// Whether this broker was the leader.
+        led: bool,
+    },
 }
 
 impl Role {
     /// The role for a log that ends at `end`.
-    pub(crate) fn new(replication: &Replication, end: Offset, now: MonoTime) -> Self {
+    pub fn new(replication: &Replication, end: Offset, now: MonoTime) -> Self {
         let Replication { own, leader, assignment } = replication;
         let epoch = assignment.leader_epoch;
         match leader {
             Some(leader) if leader == own => Self::Leader(Leader::new(*own, assignment, end, now)),
-            None if assignment.replicas.len() == 1 => Self::Only { epoch, commits: false },
-            leader => Self::Follower { epoch, leader: *leader, lag: None },
+            leader => {
+                let alone = leader.is_none() && assignment.replicas.len() == 1;
+                Self::Follower { epoch, leader: *leader, alone, lag: None }
+            }
         }
     }
 
     /// Applies newer metadata; the log ends at `end`.
-    pub(crate) fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
+    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
         let epoch = new.assignment.leader_epoch;
         if let (Self::Leader(leader), true) = (&mut *self, new.leads())
             && leader.epoch() == epoch
@@ -114,15 +113,16 @@ impl Role {
             leader.update(&new.assignment, now);
             return Turn::LeadsOn;
         }
+        let led = matches!(self, Self::Leader(_));
         *self = Self::new(new, end, now);
-        if new.leads() { Turn::Leads } else { Turn::Follows }
+        if new.leads() { Turn::Leads } else { Turn::Follows { led } }
     }
 
     /// Epoch of the leader.
     pub fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Leader(leader) => leader.epoch(),
-            Self::Follower { epoch, .. } | Self::Only { epoch, .. } => *epoch,
+            Self::Follower { epoch, .. } => *epoch,
         }
     }
 
@@ -131,14 +131,13 @@ impl Role {
         match self {
             Self::Leader(_) => None,
             Self::Follower { epoch, leader, .. } => Some((*leader, *epoch)),
-            Self::Only { epoch, .. } => Some((None, *epoch)),
         }
     }
 
     /// Number of committed records that this broker lacks.
     pub fn lag(&self) -> u64 {
         match self {
-            Self::Leader(_) | Self::Only { .. } => 0,
+            Self::Leader(_) => 0,
             Self::Follower { lag, .. } => lag.unwrap_or_default(),
         }
     }
@@ -150,31 +149,28 @@ impl Role {
             Self::Leader(leader) => !leader.is_in_sync(follower),
             // A follower only knows whether it has all committed records.
             Self::Follower { lag, .. } => *lag != Some(0),
-            Self::Only { .. } => true,
         }
     }
 
     /// Whether no other broker has a replica.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         match self {
             Self::Leader(leader) => leader.replicas() == 1,
-            Self::Follower { .. } => false,
-            Self::Only { .. } => true,
+            Self::Follower { alone, .. } => *alone,
         }
     }
 
     /// The high watermark, as far as this broker can tell by itself; `own` is the end of its
     /// durable records.
-    pub(crate) fn committed(&self, own: Offset, rules: &Rules) -> Option<Offset> {
+    pub fn committed(&self, own: Offset, rules: &Rules) -> Option<Offset> {
         match self {
             Self::Leader(leader) => leader.high_watermark(own, rules),
-            Self::Follower { .. } => None,
-            Self::Only { .. } => Some(own),
+            Self::Follower { alone, .. } => alone.then_some(own),
         }
     }
 
     /// The position for a fetch from `from`; `None` if this broker does not follow it.
-    pub(crate) fn position(&self, from: NodeId, log: &LogPlace) -> Option<Position> {
+    pub fn position(&self, from: NodeId, log: &LogPlace) -> Option<Position> {
         match self {
             Self::Follower { epoch, leader: Some(led), .. } if *led == from => Some(Position {
                 leader_epoch: *epoch,
@@ -188,8 +184,8 @@ impl Role {
 
     /// Whether the response to a fetch is still valid: the broker follows in the same epoch, and
     /// the end of its log has not changed.
-    pub(crate) fn awaits(&self, sent: &Position, end: Offset) -> bool {
-        let follows = matches!(self, Self::Follower { epoch, .. } if *epoch == sent.leader_epoch);
+    pub fn awaits(&self, sent: &Position, end: Offset) -> bool {
+        let follows = matches!(self, Self::Follower { epoch, alone: false, .. } if *epoch == sent.leader_epoch);
         follows && sent.offset == end
     }
 }
@@ -209,6 +205,6 @@ pub fn check_epoch(ours: LeaderEpoch, theirs: Option<LeaderEpoch>) -> Result<(),
 
 /// Whether a reader has records that this log lacks. Its last record is of epoch `last`, it wants
 /// `offset` next, and `known` is the end of that epoch in this log.
-pub(crate) fn diverges(last: LeaderEpoch, offset: Offset, known: EpochEnd) -> bool {
+pub fn diverges(last: LeaderEpoch, offset: Offset, known: EpochEnd) -> bool {
     known.epoch < last || known.end < offset
 }

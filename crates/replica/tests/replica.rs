@@ -85,7 +85,7 @@ fn a_sync_that_runs_commits_the_last_records_of_the_only_replica() {
     let mut only = replica(&led_by(Some(1), 1, &[1]));
     let _ = append(&mut only, 2);
     let (turn, _) = only.follow(&led_by(None, 2, &[1]), MonoTime::ZERO);
-    assert_eq!(turn, Turn::Follows);
+    assert_eq!(turn, Turn::Follows { led: true });
     assert!(only.may_commit());
     assert_eq!(sync(&mut only).committed, Some(Offset(2)));
     // Nothing is left to commit, and no producer may wait.

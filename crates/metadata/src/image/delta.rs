@@ -60,6 +60,10 @@ pub struct ImageDelta {
     pub scram: Vec<(ScramKey, Changed<Arc<ScramCredential>>)>,
     /// Delegation tokens that were created, renewed or removed, by id.
     pub tokens: Vec<(String, Changed<Arc<DelegationToken>>)>,
+    /// The keys of those three.
+    #[deprecated(since = "0.1.1", note = "use `acls`, `scram` and `tokens`")]
+    #[allow(deprecated, reason = "for programs that still use it")]
+    pub kept: Vec<super::KeptKey>,
 }
 
 impl ImageDelta {
@@ -76,7 +80,8 @@ impl ImageDelta {
             scram: changes(old.scram_credentials().diff(new.scram_credentials())),
             tokens: changes(old.delegation_tokens().diff(new.delegation_tokens())),
             ..Self::default()
-        };
+        }
+        .with_kept();
         for item in old.topics.diff(&new.topics) {
             match item {
                 DiffItem::Add(_, topic) => {

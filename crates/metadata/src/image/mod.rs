@@ -31,6 +31,8 @@ pub use error::ApplyError;
 pub use figures::{Elections, Figures};
 pub use hash::ImageHash;
 pub use resource::{ConfigKind, ConfigResource, QuotaEntity};
+#[allow(deprecated, reason = "for programs that still use it")]
+pub use security::kept::KeptKey;
 pub use security::{
     Acl, AclFilter, DelegationToken, ScramCredential, ScramKey, ScramMechanism, TokenHmac, TokenKey,
 };

@@ -31,12 +31,12 @@ impl Partition {
             Turn::LeadsOn => {}
             Turn::Leads => waiting.changed(),
             // The running sync still commits the last records, and their producers get a regular answer.
-            Turn::Follows if replica.may_commit() => {
+            Turn::Follows { .. } if replica.may_commit() => {
                 waiting.changed();
                 drop(state);
                 self.directory.load().hurry();
             }
-            Turn::Follows => waiting.abandon(),
+            Turn::Follows { .. } => waiting.abandon(),
         }
         changes.isr_wanted
     }

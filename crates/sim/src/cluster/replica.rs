@@ -152,7 +152,7 @@ impl Replica {
             Turn::LeadsOn => {}
             Turn::Leads => self.note_role(),
             // A real broker answers them that it does not lead any more.
-            Turn::Follows => self.waiting.clear(),
+            Turn::Follows { .. } => self.waiting.clear(),
         }
         self.note(&changes)
     }

@@ -5,6 +5,7 @@
 
 mod acl;
 pub(crate) mod codes;
+pub(crate) mod kept;
 mod scram;
 mod token;
 
@@ -34,12 +35,14 @@ pub(super) struct SecurityImage {
     by_content: OrdSet<(Arc<Acl>, Uuid)>,
     pub(super) scram: OrdMap<ScramKey, Arc<ScramCredential>>,
     pub(super) tokens: OrdMap<String, Arc<DelegationToken>>,
+    kept: kept::Cache,
 }
 
 impl SecurityImage {
     /// Applies a record; others than those of this part change nothing.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as M;
+        self.kept = kept::Cache::default();
         match record {
             M::AccessControlEntry(record) => {
                 self.remove_acl(record.id);
