@@ -104,8 +104,8 @@ impl Controllers {
         }
     }
 
-    /// Where another controller listens: the first address found in recent messages, the voter set, its registration,
-    /// or the configuration.
+    /// Where another controller listens: the first address found in recent messages, the voter set, the configuration,
+    /// or its registration. That comes last, because controllers that have moved need a quorum to register anew.
     pub fn address_of_other(&self, node: &NodeContext, controller: NodeId) -> Option<HostPort> {
         let told = self.told.lock().get(&controller).cloned();
         if told.is_some() {
@@ -117,16 +117,14 @@ impl Controllers {
             return Some(HostPort::new(endpoint.host.clone(), endpoint.port));
         }
         let config = node.config.load();
+        if let Some(voter) = config.quorum.voters.iter().find(|voter| voter.id == controller) {
+            return Some(voter.address.clone());
+        }
         let listener = config.listeners.controller_names.first()?;
         let image = node.image.load();
-        let registered = image.controllers().get(&controller).and_then(|controller| {
-            let endpoint = controller.listeners.iter().find(|e| e.name == *listener)?;
-            Some(HostPort::new(endpoint.host.clone(), endpoint.port))
-        });
-        registered.or_else(|| {
-            let voter = config.quorum.voters.iter().find(|voter| voter.id == controller)?;
-            Some(voter.address.clone())
-        })
+        let endpoint =
+            image.controllers().get(&controller)?.listeners.iter().find(|e| e.name == *listener)?;
+        Some(HostPort::new(endpoint.host.clone(), endpoint.port))
     }
 
     /// Addresses of all configured controllers, and of the voters in the log.
