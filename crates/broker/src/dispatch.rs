@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
-use ottla_controller::{GREETING, PEER_API, PEER_HEADER_VERSION};
+use ottla_controller::{GREETING, MESSAGE, PEER_API, PEER_HEADER_VERSION};
 use ottla_links::Phase;
 use ottla_net::{Answer, ConnectionContext, Handled, Service};
 use ottla_protocol::{ApiKey, ProduceRequest, RequestHeader, ResponseHeader};
@@ -223,7 +223,13 @@ impl Dispatcher {
         };
         match header.request_api_version {
             GREETING => self.parts.quorum.greeting(body.rest()),
-            _ => self.parts.quorum.peer_message(body.rest()),
+            MESSAGE => self.parts.quorum.peer_message(body.rest()),
+            newer => {
+                let text = format!(
+                    "a controller sends messages of version {newer}, and this release reads up to {GREETING}: upgrade this node"
+                );
+                return Answer::Close(text.into());
+            }
         }
         Answer::Nothing
     }

@@ -119,6 +119,9 @@ pub enum StartError {
     /// The system cannot start a thread.
     #[error("a thread cannot be started")]
     Thread(#[from] std::io::Error),
+    /// This release is too old or too new for the cluster.
+    #[error(transparent)]
+    Level(ottla_metadata::features::UnsupportedLevel),
 }
 
 impl From<HttpError> for StartError {
@@ -133,6 +136,9 @@ impl From<HttpError> for StartError {
 
 impl From<MetadataDiskError> for StartError {
     fn from(error: MetadataDiskError) -> Self {
+        if let MetadataDiskError::Level(level) = error {
+            return Self::Level(level);
+        }
         let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
         Self::Metadata(format!("{error}{}", source.unwrap_or_default()))
     }
@@ -190,14 +196,10 @@ impl Node {
             incarnation: IncarnationId(storage::random_uuid()),
             directory,
         };
-        let metadata = metadata::open_metadata(
-            &config,
-            &listeners,
-            &directories,
-            &identity.cluster_id,
-            &layers,
-            clock,
-        )?;
+        let cluster = &identity.cluster_id;
+        let metadata =
+            metadata::open_metadata(&config, &listeners, &directories, cluster, &layers, clock)
+                .inspect_err(|error| format::return_marks(&directories, error))?;
         let (data, metadata_directory) = format::in_configured_order(&config, directories, failed);
         let node = Arc::new(NodeContext::new(clock, identity, layers, config, outgoing));
         let publisher = Publisher::default();

@@ -11,4 +11,4 @@ mod peers;
 pub mod publisher;
 pub mod quorum;
 
-pub use peers::{GREETING, PEER_API, PEER_HEADER_VERSION};
+pub use peers::{GREETING, MESSAGE, PEER_API, PEER_HEADER_VERSION};

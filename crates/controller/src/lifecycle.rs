@@ -434,6 +434,10 @@ fn refusal(code: ErrorCode) -> &'static str {
             "another process still counts as this broker; if it was killed, that ends after broker.session.timeout.ms, and \
              if it lives, two brokers have the same node.id"
         }
+        ErrorCode::UnsupportedVersion => {
+            "this release lacks a feature level that the cluster has finalized; start the release that the other nodes run, \
+             which `ottla cluster upgrade status` shows"
+        }
         other => other.message(),
     }
 }

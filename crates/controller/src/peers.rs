@@ -25,7 +25,7 @@ pub const PEER_API: i16 = 20_000;
 /// Version of its request header: correlation id and client id, no tags.
 pub const PEER_HEADER_VERSION: i16 = 1;
 /// Version of this API for messages of raft.
-const MESSAGE: i16 = 0;
+pub const MESSAGE: i16 = 0;
 /// Version of this API for the greeting of a controller that hears no leader.
 pub const GREETING: i16 = 1;
 /// Most messages in the queue of a peer.

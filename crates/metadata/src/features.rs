@@ -362,6 +362,30 @@ pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
     std::iter::once((METADATA_VERSION, metadata)).chain(others)
 }
 
+/// A finalized level that this release does not have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this release is too {} for the cluster: {feature} is at level {level}, and it supports {supported}; {}",
+    if *.level < .supported.min { "new" } else { "old" },
+    if *.level < .supported.min { "raise the level with the older release first" } else { "start a newer release" }
+)]
+pub struct UnsupportedLevel {
+    feature: String,
+    level: i16,
+    supported: VersionRange,
+}
+
+/// Checks that this release can run in a cluster with this level.
+pub fn check_supported(feature: &str, level: i16) -> Result<(), UnsupportedLevel> {
+    let known = supported().find(|(name, _)| *name == feature);
+    let supported = known.map_or(VersionRange::DISABLED, |(_, range)| range);
+    if supported.contains(level) {
+        Ok(())
+    } else {
+        Err(UnsupportedLevel { feature: feature.to_owned(), level, supported })
+    }
+}
+
 /// The same as a map, for the registration of a node.
 pub fn supported_features() -> BTreeMap<String, VersionRange> {
     supported().map(|(name, range)| (name.to_owned(), range)).collect()

@@ -124,7 +124,8 @@ impl OpenError {
     /// Whose fault it is. The operator can start another program on files that are whole, but of another format.
     pub fn blame(&self) -> Blame {
         match self {
-            Self::State(StateFileError::Format)
+            Self::State(StateFileError::Format | StateFileError::Newer(_))
+            | Self::Wal(WalError::Newer(_))
             | Self::QuorumState(QuorumStateError::Version(_))
             | Self::Adopt { .. } => Blame::Operator,
             Self::State(StateFileError::Damaged | StateFileError::Field(_))

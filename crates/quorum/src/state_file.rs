@@ -57,6 +57,11 @@ pub enum StateFileError {
     /// A field cannot be read.
     #[error("ottla-quorum.state")]
     Field(#[from] DecodeError),
+    /// A newer release has written the file, in this version of the format.
+    #[error(
+        "ottla-quorum.state has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
+    )]
+    Newer(u32),
 }
 
 impl StateFile {
@@ -96,8 +101,10 @@ impl StateFile {
         }
         let mut reader = Reader::new(body);
         let magic = reader.bytes_exact("magic", MAGIC.len())?;
-        if &magic[..] != MAGIC || reader.u32("format")? != FORMAT {
-            return Err(StateFileError::Format);
+        match (&magic[..] == MAGIC, reader.u32("format")?) {
+            (true, FORMAT) => {}
+            (true, newer) if FORMAT < newer => return Err(StateFileError::Newer(newer)),
+            _ => return Err(StateFileError::Format),
         }
         let mut state = Self {
             generation: number(&mut reader, "generation")?,

@@ -6,7 +6,7 @@
 //! file does no I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_codec::{DecodeError, DecodeErrorKind, Reader};
+use ottla_codec::{DecodeError, Reader};
 use ottla_types::Offset;
 
 use crate::entry::{EntryError, EntryKind, LogEntry};
@@ -72,6 +72,11 @@ pub enum WalError {
         #[source]
         source: EntryError,
     },
+    /// A newer release has written the file, in this version of the format.
+    #[error(
+        "ottla-quorum.wal has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
+    )]
+    Newer(u32),
 }
 
 /// The header of a new write-ahead log.
@@ -164,15 +169,13 @@ fn read_header(bytes: &Bytes) -> Result<u64, WalError> {
     let (body, crc) = header.split_at(WAL_HEADER_LEN - 4);
     let good = crc == crc_fast::crc32_iscsi(body).to_be_bytes();
     let mut reader = Reader::new(bytes.slice(..WAL_HEADER_LEN));
-    let fields = |reader: &mut Reader| -> Result<u64, DecodeError> {
-        let magic = reader.bytes_exact("magic", MAGIC.len())?;
-        let format = reader.u32("format")?;
-        let known = &magic[..] == MAGIC && format == FORMAT;
-        let generation = reader.i64("generation")?.cast_unsigned();
-        let kind = DecodeErrorKind::NegativeLength(0);
-        if known { Ok(generation) } else { Err(DecodeError { field: "format", kind }) }
-    };
-    fields(&mut reader).ok().filter(|_| good).ok_or(WalError::Header)
+    let ours =
+        good && reader.bytes_exact("magic", MAGIC.len()).is_ok_and(|magic| &magic[..] == MAGIC);
+    match (reader.u32("format"), reader.i64("generation")) {
+        (Ok(FORMAT), Ok(generation)) if ours => Ok(generation.cast_unsigned()),
+        (Ok(newer), _) if ours && FORMAT < newer => Err(WalError::Newer(newer)),
+        _ => Err(WalError::Header),
+    }
 }
 
 struct WalRecord {

@@ -1,5 +1,6 @@
 //! `ottla server` and `ottla dev`: run a node until a signal stops it.
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,18 +42,34 @@ pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
     let Some(node) = start(options, Ports::Configured, &mut stop).await? else {
         return Ok(Exit::Interrupted);
     };
+    tell_systemd("STATUS=waiting for the controllers, and reading the logs");
     for (name, address) in node.addresses() {
         tracing::info!("listening on {address} ({name})");
     }
     tokio::select! {
         biased;
         () = stop.first() => return Ok(finish(node, stop).await),
-        () = node.ready() => tracing::info!(cluster_id = node.cluster_id(), "ready"),
+        () = node.ready() => announce_ready(&node),
         reason = node.failed() => return Err(given_up(&reason)),
     }
     tokio::select! {
         () = stop.first() => Ok(finish(node, stop).await),
         reason = node.failed() => Err(given_up(&reason)),
+    }
+}
+
+fn announce_ready(node: &Node) {
+    tracing::info!(cluster_id = node.cluster_id(), "ready");
+    // For programs that wait for a line of Kafka's log, as Testcontainers does. No level of the log may hide it.
+    if let Some(line) = std::env::var("OTTLA_READY_LINE").ok().filter(|line| !line.is_empty()) {
+        let _ = writeln!(std::io::stdout(), "{line}");
+    }
+    tell_systemd("READY=1\nSTATUS=ready");
+}
+
+fn tell_systemd(state: &str) {
+    if let Err(error) = ottla_sys::tell_service_manager(state) {
+        tracing::warn!(%error, "systemd cannot be told of the node's state (NOTIFY_SOCKET)");
     }
 }
 
@@ -180,6 +197,7 @@ fn announce(node: &Node, data: &std::path::Path, format: DevFormat) {
 }
 
 async fn finish(node: Node, mut stop: Stop) -> Exit {
+    tell_systemd("STOPPING=1\nSTATUS=handing over leaderships");
     tracing::info!("stopping; a second signal stops at once");
     tokio::select! {
         () = node.shutdown(PATIENCE) => {

@@ -17,6 +17,7 @@ mod memory;
 mod port;
 mod process;
 mod random;
+mod service;
 mod space;
 
 pub use child::{Notice, end_with_parent, notify};
@@ -30,4 +31,5 @@ pub use process::{
     OpenFiles, ProcessUsage, open_files, open_files_max, process_usage, raise_open_files_max,
 };
 pub use random::random_bytes;
+pub use service::{RunningProgram, running_programs, tell_service_manager};
 pub use space::{DiskSpace, disk_space};

@@ -149,6 +149,7 @@ impl HttpServer {
             .route("/startupz", get(started))
             .route("/livez", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
+            .route("/readyz/in-sync", get(in_sync))
             .with_state(telemetry.clone());
         let (stop, mut stopped) = watch::channel(false);
         let task = tokio::spawn(async move {
@@ -372,7 +373,7 @@ async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     }
 }
 
-async fn ready(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'static str) {
     match telemetry.node.phase() {
         Some(Phase::Running) => (StatusCode::OK, "ready\n"),
         Some(Phase::Starting) => {
@@ -390,4 +391,31 @@ async fn ready(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
             None => (StatusCode::SERVICE_UNAVAILABLE, "the metadata quorum has no leader\n"),
         },
     }
+}
+
+/// Whether the node is ready and has caught up, so that the next one may be restarted.
+async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'static str) {
+    let ready = ready(State(telemetry.clone())).await;
+    if ready.0 != StatusCode::OK {
+        return ready;
+    }
+    let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
+    // A controller that has read its own registration has read all that came before it.
+    let registers =
+        image.metadata_version().is_none_or(|version| version.controller_registration());
+    let own = image.controllers().get(&id).map(|own| own.incarnation);
+    if telemetry.node.phase().is_none()
+        && registers
+        && own != Some(telemetry.node.identity.incarnation)
+    {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the controller catches up with the metadata\n");
+    }
+    let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
+    // A replica that a move adds is one more than the partition needs.
+    if partitions.any(|one| {
+        one.replicas.contains(&id) && !one.isr.contains(&id) && !one.adding.contains(&id)
+    }) {
+        return (StatusCode::SERVICE_UNAVAILABLE, "replicas of this broker are not in sync\n");
+    }
+    (StatusCode::OK, "in sync\n")
 }

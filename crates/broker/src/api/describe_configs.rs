@@ -90,9 +90,24 @@ fn only_wanted(
     resource: &DescribeConfigsResource,
 ) -> Vec<DescribeConfigsResourceResult> {
     if let Some(keys) = resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty()) {
+        if resource.resource_type == ConfigKind::Broker.code() && !resource.resource_name.is_empty()
+        {
+            configs.push(release());
+        }
         configs.retain(|config| keys.contains(&config.name));
     }
     configs
+}
+
+/// For `ottla cluster upgrade status`. It cannot be set, so only a client that asks for it by name gets it.
+fn release() -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult {
+        name: Str::from_static("ottla.version"),
+        value: Some(Str::from_static(env!("CARGO_PKG_VERSION"))),
+        read_only: true,
+        config_source: ottla_config::Source::Default.code(),
+        ..Default::default()
+    }
 }
 
 fn describe(

@@ -7,7 +7,7 @@ use ottla_links::Clock;
 use ottla_log::{FsStorage, LogDirectory};
 use ottla_metadata::Bootstrap;
 use ottla_partitions::{Found, OpenedDirectory};
-use ottla_types::DirectoryId;
+use ottla_types::{Blame, DirectoryId};
 
 use super::StartError;
 use crate::storage::{self, FirstVoters, FormatOptions, StorageError};
@@ -96,6 +96,20 @@ pub(super) fn take_marks(
             Ok(OpenedDirectory { log, mark })
         })
         .collect()
+}
+
+/// Puts the marks back if the files are whole but for another release. That one would otherwise take the last stop for a
+/// crash, and lose its place among the eligible leaders.
+pub(super) fn return_marks(directories: &[OpenedDirectory], error: &StartError) {
+    let is_foreign = matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
+    if !is_foreign && !matches!(error, StartError::Level(_)) {
+        return;
+    }
+    for directory in directories {
+        if let Some(Err(error)) = directory.mark.map(|mark| directory.log.write_clean_mark(mark)) {
+            tracing::warn!(%error, "the next start will recover the logs");
+        }
+    }
 }
 
 /// Sorts the directories by the configuration. What is left is a directory that holds only the metadata; it must stay

@@ -14,6 +14,7 @@ use ottla_log::{
     Storage, StorageFile, UnrecoveredLog,
 };
 use ottla_metadata::controller::SnapshotTrigger;
+use ottla_metadata::features::{UnsupportedLevel, check_supported};
 use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
@@ -78,7 +79,9 @@ pub enum MetadataDiskError {
         source: ottla_codec::DecodeError,
     },
     #[error("a metadata record does not fit what came before it")]
-    Apply(#[from] ApplyError),
+    Apply(#[source] ApplyError),
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
     #[error("a snapshot cannot be written")]
     Build(#[from] ottla_record::BuildError),
     #[error("a metadata record cannot be written")]
@@ -90,6 +93,15 @@ pub enum MetadataDiskError {
     Lost { snapshot: SnapshotId, agreed: LogPlace },
     #[error("the metadata log ends at {end}, the committed batch begins at {base}")]
     Gap { end: Offset, base: Offset },
+}
+
+impl From<ApplyError> for MetadataDiskError {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Level(level) => Self::Level(level),
+            other => Self::Apply(other),
+        }
+    }
 }
 
 /// Files of the quorum, and the image of the metadata in them.
@@ -151,6 +163,8 @@ impl MetadataDisk {
             log.truncate_fully(start, now.wall)?;
         }
         replay(&mut log, &mut image, &mut disk.control, &mut last_timestamp)?;
+        // Only now, because a later record may have lowered a level again.
+        image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
         disk.log = LogEnds { end: log.end_offset(), last_epoch: log.latest_epoch() };
         disk.snapshot = newest;
         let wal = match disk.wal {

@@ -15,7 +15,7 @@ use super::broker::{BrokerRegistration, ControllerRegistration};
 use super::error::ApplyError;
 use super::resource::{ConfigKind, ConfigResource, QuotaEntity};
 use super::topic::{PartitionState, TopicImage};
-use crate::features::{METADATA_VERSION, MetadataVersion};
+use crate::features::{METADATA_VERSION, check_supported};
 use crate::generated::{
     BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
     FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
@@ -127,10 +127,7 @@ impl ClusterImage {
     fn set_feature(&mut self, record: &FeatureLevelRecord) -> Result<(), ApplyError> {
         let name = record.name.to_string();
         if name == METADATA_VERSION {
-            let version = MetadataVersion::from_level(record.feature_level);
-            if version.is_none_or(|version| MetadataVersion::LATEST < version) {
-                return Err(ApplyError::BadField { record: "FeatureLevel", field: "FeatureLevel" });
-            }
+            check_supported(&name, record.feature_level)?;
         }
         let was_kept = self.elr_enabled();
         match record.feature_level {

@@ -5,6 +5,8 @@
 
 use ottla_types::{NodeId, PartitionIndex, TopicId};
 
+use crate::features::UnsupportedLevel;
+
 /// Why a record cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -70,4 +72,7 @@ pub enum ApplyError {
         /// Record type.
         record: &'static str,
     },
+    /// The cluster has a feature level that this release cannot run with.
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
 }

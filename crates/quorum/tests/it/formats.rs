@@ -1,5 +1,6 @@
 //! The examples of `docs/formats/quorum.md`: the files of a sole voter after its first start.
 
+use ottla_quorum::{PeerGreeting, PeerMessage};
 use ottla_testkit::{Form, check_example, hex_dump};
 
 use crate::node::{Node, static_voters};
@@ -49,4 +50,29 @@ fn the_page_shows_the_files_of_a_new_node() {
     let batch = [("batch", Bytes(wal.len() - fixed))];
     let fields = [&header[..], &record, &record, &batch].concat();
     check_example("quorum.md", "wal", &hex_dump(&wal, &fields));
+}
+
+/// Bytes as release 0.1.0 sends them: every field has its own number as its value.
+#[test]
+fn messages_of_version_1_keep_their_meaning() {
+    let sent: &[u8] = b"\x0a\x011\x10\x02\x18\x03\x22\x014\x28\x05\x30\x06\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x0b\x60\x01\x68\x0d\
+        \x72\x0b\x08\x01\x10\x02\x18\x03\x20\x04\x2a\x015\
+        \x7a\x14\x08\x01\x10\x02\x18\x03\x20\x04\x2a\x01\x05\x32\x07\x08\x01\x10\x02\x1a\x013\x80\x01\x01";
+    let message = PeerMessage::parse(sent.into()).unwrap();
+    let meaning = "PeerMessage { cluster_id: '1', from: 2, from_node: 3, from_directory: b'4', to: 5, kind: 6, term: 7, \
+        log_term: 8, index: 9, commit: 10, commit_term: 11, reject: true, reject_hint: 13, \
+        entries: [PeerEntry { index: 1, term: 2, added: 3, removed: 4, batch: b'5' }], \
+        snapshot: Some(PeerSnapshot { index: 1, term: 2, end: 3, epoch: 4, voters: [5], \
+        ids: [PeerId { id: 1, node: 2, directory: b'3' }] }), transfer: true }";
+    assert_eq!(format!("{message:?}").replace('"', "'"), meaning);
+    assert_eq!(message.encode(), sent);
+    // Field 99 of a later release is passed over.
+    assert_eq!(PeerMessage::parse([sent, b"\x98\x06\x01"].concat().into()).unwrap(), message);
+
+    let sent: &[u8] = b"\x0a\x011\x10\x02\x1a\x013\x22\x08\x0a\x011\x12\x012\x18\x03";
+    let greeting = PeerGreeting::parse(sent.into()).unwrap();
+    let meaning = "PeerGreeting { cluster_id: '1', node: 2, directory: b'3', \
+        endpoints: [PeerEndpoint { name: '1', host: '2', port: 3 }] }";
+    assert_eq!(format!("{greeting:?}").replace('"', "'"), meaning);
+    assert_eq!(greeting.encode(), sent);
 }
