@@ -79,7 +79,10 @@ impl Connection {
         board: Board,
     ) -> Result<Self, ClientError> {
         let _wait = board.begin(format!("connecting to {address}"), Instant::now());
-        Self::connect(address, options, Some(board.clone())).await
+        // Behind a pointer, because every request may connect: its future stays small, and its type shallow for the compiler.
+        let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
+            Box::pin(Self::connect(address, options, Some(board.clone())));
+        connect.await
     }
 
     /// Tries all addresses of the host name, for instance the IPv6 and the IPv4 one of `localhost`.

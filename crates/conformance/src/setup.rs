@@ -34,6 +34,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("kafka-groups", "org.apache.kafka.tools.GroupsCommand"),
     ("kafka-storage", "kafka.tools.StorageTool"),
     ("kafka-delegation-tokens", "org.apache.kafka.tools.DelegationTokenCommand"),
+    ("kafka-streams-application-reset", "org.apache.kafka.tools.StreamsResetter"),
     ("kafka-acls", "org.apache.kafka.tools.AclCommand"),
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];

@@ -8,6 +8,7 @@
 
 mod controller_file;
 mod lookup;
+mod metadata_files;
 mod offsets_file;
 mod outage;
 mod random;
@@ -21,6 +22,7 @@ mod wording;
 
 pub use controller_file::ControllerFile;
 pub use lookup::SystemLookup;
+pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use offsets_file::Offsets;
 pub use outage::Outage;
 pub use random::random_uuid;

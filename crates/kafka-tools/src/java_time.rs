@@ -15,6 +15,36 @@ pub(crate) fn local(millis: i64, format: &str) -> String {
     time.map_or_else(|| millis.to_string(), |time| time.format(format).to_string())
 }
 
+/// A moment as `ZonedDateTime` prints it in UTC.
+pub(crate) fn utc(millis: i64) -> String {
+    let time = DateTime::from_timestamp_millis(millis).unwrap_or_default();
+    let text = time.format("%Y-%m-%dT%H:%M:%S%.3f").to_string();
+    format!("{}Z[UTC]", text.trim_end_matches('0').trim_end_matches('.'))
+}
+
+/// Translates a pattern of `SimpleDateFormat`.
+pub(crate) fn strftime(pattern: &str) -> ToolResult<String> {
+    const FIELDS: &str = "yyyy=%Y yy=%y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a HH=%H H=%-H hh=%I h=%-I \
+                          a=%p mm=%M ss=%S SSS=%3f Z=%z XX=%z XXX=%:z";
+    let letters: Vec<char> = pattern.chars().collect();
+    let (mut format, mut quoted) = (String::new(), false);
+    for run in letters.chunk_by(char::eq).map(String::from_iter) {
+        if run.starts_with('\'') {
+            format += &"'".repeat(run.len() / 2);
+            quoted ^= run.len() % 2 == 1;
+        } else if quoted || !run.starts_with(|letter: char| letter.is_ascii_alphabetic()) {
+            format += &run.replace('%', "%%");
+        } else {
+            let field =
+                FIELDS.split(' ').find_map(|pair| pair.strip_prefix(&run)?.strip_prefix('='));
+            format += field.ok_or_else(|| {
+                EarlyExit::illegal_argument(format!("'{run}' in the date format is not supported"))
+            })?;
+        }
+    }
+    Ok(format)
+}
+
 /// `YYYY-MM-DDThh:mm:ss.sss`, then nothing (UTC), `Z`, or an offset such as `+02:00`.
 pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
     let wrong = |what: &str| EarlyExit::Exception {
@@ -73,6 +103,15 @@ pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_of_java() {
+        assert_eq!(
+            strftime("yyyy-MM-dd'T'HH:mm:ss.SSS '5% o''clock'").unwrap(),
+            "%Y-%m-%dT%H:%M:%S.%3f 5%% o'clock"
+        );
+        assert!(strftime("GG").is_err());
+    }
 
     #[test]
     fn dates() {

@@ -70,12 +70,29 @@ pub enum Tool {
     ReassignPartitions,
     /// `kafka-delegation-tokens`
     DelegationTokens,
+    /// `kafka-client-metrics`
+    ClientMetrics,
+    /// `kafka-jmx`
+    Jmx,
+    /// `kafka-metadata-shell`
+    MetadataShell,
+    /// `kafka-replica-verification`
+    ReplicaVerification,
+    /// `kafka-server-start`
+    ServerStart,
+    /// `kafka-server-stop`
+    ServerStop,
+    /// `kafka-streams-application-reset`
+    StreamsApplicationReset,
+    /// `kafka-transactions`
+    Transactions,
 }
 
 /// The tools and their names; a link may end in `.sh`.
-const TOOLS: [(&str, Tool); 19] = [
+const TOOLS: [(&str, Tool); 27] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
+    ("kafka-client-metrics", Tool::ClientMetrics),
     ("kafka-cluster", Tool::Cluster),
     ("kafka-configs", Tool::Configs),
     ("kafka-console-consumer", Tool::ConsoleConsumer),
@@ -87,32 +104,32 @@ const TOOLS: [(&str, Tool); 19] = [
     ("kafka-features", Tool::Features),
     ("kafka-get-offsets", Tool::GetOffsets),
     ("kafka-groups", Tool::Groups),
+    ("kafka-jmx", Tool::Jmx),
     ("kafka-leader-election", Tool::LeaderElection),
     ("kafka-log-dirs", Tool::LogDirs),
     ("kafka-metadata-quorum", Tool::MetadataQuorum),
+    ("kafka-metadata-shell", Tool::MetadataShell),
     ("kafka-reassign-partitions", Tool::ReassignPartitions),
+    ("kafka-replica-verification", Tool::ReplicaVerification),
+    ("kafka-server-start", Tool::ServerStart),
+    ("kafka-server-stop", Tool::ServerStop),
     ("kafka-storage", Tool::Storage),
+    ("kafka-streams-application-reset", Tool::StreamsApplicationReset),
     ("kafka-topics", Tool::Topics),
+    ("kafka-transactions", Tool::Transactions),
 ];
 
-/// Kafka's scripts that are not supported, with the `ottla` command that replaces them.
-const UNSUPPORTED: [(&str, &str); 16] = [
-    ("kafka-client-metrics", "ottla config alter client-metrics"),
-    ("kafka-console-share-consumer", ""),
-    ("kafka-consumer-perf-test", ""),
-    ("kafka-e2e-latency", ""),
-    ("kafka-metadata-shell", "ottla metadata"),
-    ("kafka-producer-perf-test", ""),
-    ("kafka-replica-verification", ""),
-    ("kafka-server-start", "ottla server"),
-    ("kafka-server-stop", ""),
-    ("kafka-share-consumer-perf-test", ""),
-    ("kafka-share-groups", ""),
-    ("kafka-streams-application-reset", ""),
-    ("kafka-streams-groups", ""),
-    ("kafka-transactions", "ottla txn"),
-    ("kafka-verifiable-consumer", ""),
-    ("kafka-verifiable-producer", ""),
+/// Kafka's scripts that are not supported.
+const UNSUPPORTED: [&str; 9] = [
+    "kafka-console-share-consumer",
+    "kafka-consumer-perf-test",
+    "kafka-e2e-latency",
+    "kafka-producer-perf-test",
+    "kafka-share-consumer-perf-test",
+    "kafka-share-groups",
+    "kafka-streams-groups",
+    "kafka-verifiable-consumer",
+    "kafka-verifiable-producer",
 ];
 
 /// The Kafka release whose tools are reproduced.
@@ -133,16 +150,11 @@ impl Tool {
             return Ok(None);
         };
         let name = name.strip_suffix(".sh").unwrap_or(name);
-        let Some((_, instead)) = UNSUPPORTED.iter().find(|(known, _)| *known == name) else {
-            return Ok(TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool));
-        };
-        let hint = match *instead {
-            "" => {
-                "Apache Kafka's own works against Ottla as far as its requests are offered.".into()
-            }
-            command => format!("`{command}` does what it is for."),
-        };
-        Err(format!("ottla does not include the tool {name}. {hint}"))
+        if UNSUPPORTED.contains(&name) {
+            let hint = "Apache Kafka's own works against Ottla as far as its requests are offered.";
+            return Err(format!("ottla does not include the tool {name}. {hint}"));
+        }
+        Ok(TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool))
     }
 
     /// Runs it with these arguments, without the program's name; the value is its exit code.
@@ -206,10 +218,10 @@ mod tests {
         for other in ["ottla", "kafka-topic", "kafka-topics.bat", "/kafka-topics/ottla", ""] {
             assert_eq!(tool(other), None, "{other}");
         }
-        for (name, command) in UNSUPPORTED {
+        for name in UNSUPPORTED {
             assert!(!TOOLS.iter().any(|(known, _)| *known == name), "{name} is here");
             let said = Tool::of_name(OsStr::new(&format!("/bin/{name}.sh"))).unwrap_err();
-            assert!(said.contains(name) && said.contains(command), "{said}");
+            assert!(said.contains(name), "{said}");
         }
     }
 }

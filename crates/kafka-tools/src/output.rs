@@ -25,3 +25,26 @@ pub(crate) fn capitalized(word: &str) -> String {
     let (first, rest) = word.split_at_checked(1).unwrap_or((word, ""));
     format!("{}{}", first.to_uppercase(), rest.to_lowercase())
 }
+
+/// Prints a table whose cells are padded to their column and end with a tab.
+pub(crate) fn print_tabbed<const N: usize>(
+    head: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) {
+    let rows: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
+    let mut widths = [0; N];
+    for row in &rows {
+        widths
+            .iter_mut()
+            .zip(row)
+            .for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+    }
+    for row in rows {
+        print_line(
+            &row.iter()
+                .zip(widths)
+                .map(|(cell, width)| format!("{cell:<width$}\t"))
+                .collect::<String>(),
+        );
+    }
+}

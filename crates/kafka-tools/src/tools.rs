@@ -2,6 +2,7 @@
 
 mod acls;
 mod broker_api_versions;
+mod client_metrics;
 mod cluster;
 mod configs;
 mod console_consumer;
@@ -13,12 +14,18 @@ mod dump_log;
 mod features;
 mod get_offsets;
 mod groups;
+mod jmx;
 mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
+mod metadata_shell;
 mod reassign_partitions;
+mod replica_verification;
+mod server;
 mod storage;
+mod streams_reset;
 mod topics;
+mod transactions;
 
 pub use storage::{Disk, FormatOrder, OrderedVoters};
 
@@ -61,6 +68,18 @@ pub(crate) async fn run(
         Tool::MetadataQuorum => (&[], metadata_quorum::run(arguments).await),
         Tool::Storage => (&[], storage::run(arguments, disk)),
         Tool::DumpLog => (dump_log::OPTIONS, dump_log::run(arguments)),
+        Tool::ClientMetrics => (client_metrics::OPTIONS, client_metrics::run(arguments).await),
+        Tool::Jmx => (jmx::OPTIONS, jmx::run(arguments).await),
+        Tool::MetadataShell => (&[], metadata_shell::run(arguments)),
+        Tool::ReplicaVerification => {
+            (replica_verification::OPTIONS, replica_verification::run(arguments).await)
+        }
+        Tool::ServerStart => (&[], server::start(arguments)),
+        Tool::ServerStop => (&[], server::stop(arguments)),
+        Tool::StreamsApplicationReset => {
+            (streams_reset::OPTIONS, streams_reset::run(arguments).await)
+        }
+        Tool::Transactions => (&[], transactions::run(arguments).await),
         Tool::LogDirs => (log_dirs::OPTIONS, log_dirs::run(arguments).await),
     }
 }

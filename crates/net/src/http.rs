@@ -37,6 +37,8 @@ pub struct Endpoint {
     pub connect_timeout: Duration,
     /// How long the answer may take after that.
     pub answer_timeout: Duration,
+    /// Bytes that the answer may have; 1 MiB at first.
+    pub answer_max: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,8 +82,8 @@ pub enum FetchError {
     #[error("it answers with status {0}{redirect}", redirect = redirect(*.0))]
     Status(u16),
     /// The answer or the file is longer than a mebibyte.
-    #[error("it is longer than {} bytes", DOCUMENT_MAX)]
-    TooLong,
+    #[error("it is longer than {0} bytes")]
+    TooLong(usize),
     /// The answer takes too long.
     #[error("no answer within {} ms", .0.as_millis())]
     TimedOut(Duration),
@@ -145,7 +147,13 @@ impl Endpoint {
 
     fn at(place: Place) -> Self {
         let timeout = Duration::from_secs(10);
-        Self { place, tls: None, connect_timeout: timeout, answer_timeout: timeout }
+        Self {
+            place,
+            tls: None,
+            connect_timeout: timeout,
+            answer_timeout: timeout,
+            answer_max: DOCUMENT_MAX,
+        }
     }
 
     /// Whether it is a file on this machine.
@@ -232,7 +240,9 @@ impl Endpoint {
         let late = || ConnectError::TimedOut { host: host.clone(), port: *port, timeout: limit };
         let stream = tokio::time::timeout(limit, self.connect(host, *port, *is_encrypted)).await;
         let stream = stream.map_err(|_| late())??;
-        let answer = tokio::time::timeout(self.answer_timeout, converse(stream, request)).await;
+        let answer =
+            tokio::time::timeout(self.answer_timeout, converse(stream, request, self.answer_max))
+                .await;
         answer.unwrap_or(Err(FetchError::TimedOut(self.answer_timeout)))
     }
 
@@ -290,19 +300,23 @@ fn read_file(path: &std::path::Path) -> Result<Bytes, FetchError> {
     if usize::try_from(length).is_ok_and(|length| length <= DOCUMENT_MAX) {
         Ok(std::fs::read(path).map_err(FetchError::File)?.into())
     } else {
-        Err(FetchError::TooLong)
+        Err(FetchError::TooLong(DOCUMENT_MAX))
     }
 }
 
-async fn converse(stream: Stream, request: Request<Full<Bytes>>) -> Result<HttpAnswer, FetchError> {
+async fn converse(
+    stream: Stream,
+    request: Request<Full<Bytes>>,
+    max: usize,
+) -> Result<HttpAnswer, FetchError> {
     let failed = |error: hyper::Error| FetchError::Http(error.to_string());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     let answer = async {
         let (head, body) = sender.send_request(request).await.map_err(failed)?.into_parts();
-        let body = Limited::new(body, DOCUMENT_MAX).collect().await;
+        let body = Limited::new(body, max).collect().await;
         let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
             Ok(error) => failed(*error),
-            Err(_) => FetchError::TooLong,
+            Err(_) => FetchError::TooLong(max),
         })?;
         Ok(HttpAnswer { status: head.status.as_u16(), body: body.to_bytes() })
     };

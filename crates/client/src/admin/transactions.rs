@@ -67,6 +67,22 @@ pub struct PartitionProducer {
     pub last: Timestamp,
     /// First offset of its open transaction.
     pub transaction_start: Option<Offset>,
+    /// Sequence number of its last record; -1 if there is none.
+    pub last_sequence: i32,
+}
+
+impl PartitionProducer {
+    /// A producer of which only as much is known as [`Admin::abort_in_partition`] needs.
+    pub fn new(producer: ProducerId, epoch: ProducerEpoch, coordinator_epoch: i32) -> Self {
+        Self {
+            producer,
+            epoch,
+            coordinator_epoch,
+            last: Timestamp::NONE,
+            transaction_start: None,
+            last_sequence: -1,
+        }
+    }
 }
 
 impl Admin {
@@ -75,10 +91,27 @@ impl Admin {
     /// # Errors
     /// When a broker does not answer or refuses.
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
+        self.find_transactions(None, None).await
+    }
+
+    /// As [`Self::list_transactions`], only those that began longer ago than `age` and whose ids match `pattern`.
+    ///
+    /// # Errors
+    /// When a broker does not answer or refuses.
+    pub async fn find_transactions(
+        &self,
+        age: Option<Duration>,
+        pattern: Option<&str>,
+    ) -> Result<Vec<TransactionListing>, ClientError> {
+        let request = ListTransactionsRequest {
+            duration_filter: age
+                .map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)),
+            transactional_id_pattern: pattern.map(Str::from),
+            ..Default::default()
+        };
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
         let mut all = BTreeMap::new();
         for broker in brokers {
-            let request = ListTransactionsRequest::default();
             let ask = || async { self.client.node(broker.id).await?.send(&request).await };
             let (response, _) =
                 self.repeat("listing transactions", ask, |response| response.error_code).await?;
@@ -143,6 +176,18 @@ impl Admin {
         &self,
         partition: &TopicPartition,
     ) -> Result<Vec<PartitionProducer>, ClientError> {
+        self.replica_producers(partition, None).await
+    }
+
+    /// As [`Self::partition_producers`], as the replica on `broker` knows them; without one the leader is asked.
+    ///
+    /// # Errors
+    /// When the broker does not answer or refuses.
+    pub async fn replica_producers(
+        &self,
+        partition: &TopicPartition,
+        broker: Option<NodeId>,
+    ) -> Result<Vec<PartitionProducer>, ClientError> {
         let ask = || async {
             let request = DescribeProducersRequest {
                 topics: vec![describe_producers_request::TopicRequest {
@@ -150,7 +195,10 @@ impl Admin {
                     partition_indexes: vec![partition.partition.to_wire()],
                 }],
             };
-            let connection = self.client.leader(&partition.topic, partition.partition).await?;
+            let connection = match broker {
+                Some(broker) => self.client.node(broker).await?,
+                None => self.client.leader(&partition.topic, partition.partition).await?,
+            };
             let response = connection.send(&request).await?;
             let what = || format!("producers of {partition}");
             let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
@@ -164,6 +212,7 @@ impl Admin {
                     producer: ProducerId::from_wire(one.producer_id)?,
                     epoch: ProducerEpoch::from_wire(i16::try_from(one.producer_epoch).ok()?)?,
                     coordinator_epoch: one.coordinator_epoch,
+                    last_sequence: one.last_sequence,
                     last: Timestamp(one.last_timestamp),
                     transaction_start: Offset::from_wire(one.current_txn_start_offset),
                 })

@@ -6,6 +6,7 @@
 //! equal again in the output, `{dir}` the test's folder, `{data}` the broker's.
 
 mod files;
+mod running;
 
 use std::path::Path;
 use std::process::Command;
@@ -33,6 +34,8 @@ const CASES: &[(&str, &str)] = &[
     ("storage", include_str!("names/storage.txt")),
     ("tokens", include_str!("names/tokens.txt")),
     ("dump", include_str!("names/dump.txt")),
+    ("client metrics", include_str!("names/client_metrics.txt")),
+    ("streams reset", include_str!("names/streams_reset.txt")),
 ];
 
 /// The word `{x}` of each side, for names of topics and groups. Both are equally long, so that columns stay aligned.
@@ -43,10 +46,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 fn as_kafkas_own() -> Result<()> {
     ensure_java!();
     let node = Node::start(Kind::target(), NodeOptions::default())?;
-    let links = Folder::new("links")?;
-    let ran =
-        run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links.path()), "", LIMIT)?;
-    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
+    let links = links()?;
     files::write(links.path(), &SIDES)?;
     let mut tools = Tools::start(links.path())?;
     let _members = members(&node, links.path())?;
@@ -54,12 +54,32 @@ fn as_kafkas_own() -> Result<()> {
     moves(links.path())?;
     files::offsets(links.path(), &SIDES)?;
     let only = std::env::var("OTTLA_NAMES").unwrap_or_default();
+    let chosen = CASES.iter().copied().filter(|(file, _)| only.is_empty() || only == *file);
+    compare(&node, &links, &mut tools, chosen)
+}
+
+/// A folder with a link for each tool.
+fn links() -> Result<Folder> {
+    let links = Folder::new("links")?;
+    let ran =
+        run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links.path()), "", LIMIT)?;
+    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
+    Ok(links)
+}
+
+/// Runs the command lines of these files on both sides.
+fn compare<'a>(
+    node: &Node,
+    links: &Folder,
+    tools: &mut Tools,
+    files: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<()> {
     let mut wrong = Vec::new();
     let mut count = 0;
-    for (file, text) in CASES.iter().filter(|(file, _)| only.is_empty() || only == *file) {
+    for (file, text) in files {
         for case in cases(text)? {
             count += 1;
-            let replaced = |side: &str| case.replaced(&node, side, links.path());
+            let replaced = |side: &str| case.replaced(node, side, links.path());
             let (java, ours) = (replaced(SIDES[0]), replaced(SIDES[1]));
             let theirs = plain(&tools.run(&java.tool, &java.words, &java.stdin)?);
             let ours = plain(&run_link(links.path(), &ours)?);

@@ -9,7 +9,7 @@ use ottla_types::{NodeId, Offset, Timestamp, Uuid};
 use crate::argparse4j::{Argument, Grammar, Level, Words, flag, number, required, text};
 use crate::connect::{Properties, admin, described};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::output::print_line;
+use crate::output::{print_line, print_tabbed};
 
 const DRY_RUN: Argument = flag(&["--dry-run"], "Only say what would be done.");
 
@@ -187,23 +187,12 @@ async fn replication(admin: &Admin, controllers: bool, human: bool) -> ToolResul
         "LastCaughtUpTimestamp",
         "Status",
     ];
-    let mut rows = vec![heads.map(str::to_owned), row(leader, "Leader")];
+    let mut rows = vec![row(leader, "Leader")];
     let followers = quorum.voters.iter().filter(|voter| voter.id != leader.id);
     rows.extend(followers.map(|voter| row(voter, "Follower")));
     rows.extend(quorum.observers.iter().map(|observer| row(observer, "Observer")));
-    print_line(&table(&rows));
+    print_tabbed(heads, rows);
     Ok(())
-}
-
-/// Columns as wide as their widest field, each followed by a tab.
-fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(String::len).max();
-    let widths: Vec<usize> = (0..N).map(|at| width(at).unwrap_or_default()).collect();
-    let line = |row: &[String; N]| {
-        let fields = row.iter().zip(&widths).map(|(field, width)| format!("{field:<width$}\t"));
-        fields.collect::<String>()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 async fn add(

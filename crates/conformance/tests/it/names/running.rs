@@ -1,0 +1,113 @@
+//! Tools that need more than a fresh broker: open transactions, files of metadata, replicas, MBeans, a node to start.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::{Setup, Tools, ensure_java};
+use ottla_testkit::{
+    Cluster, Kind, Node, NodeOptions, Process, free_port, ottla_at, run_bounded, wait_until,
+};
+use serde_json::json;
+
+use super::{LIMIT, SIDES, compare, links};
+
+#[test]
+fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
+    ensure_java!();
+    let options = NodeOptions::default()
+        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with("super.users", "User:ANONYMOUS")
+        .with("transaction.state.log.num.partitions", "1");
+    let (mut setup, links) = (Setup::with(options)?, links()?);
+    for name in SIDES.into_iter().chain(["open"]) {
+        setup.topic(name, 1)?;
+        let config = json!({"transactional.id": name, "transaction.timeout.ms": 600_000});
+        setup.call(json!({"do": "producer", "name": name, "step": "init", "config": config}))?;
+        for step in ["begin", "send"] {
+            setup.call(
+                json!({"do": "producer", "name": name, "step": step, "topic": name, "value": "v"}),
+            )?;
+        }
+    }
+    let node = &setup.node;
+    ottla_at(node.bootstrap(), &["acl", "grant", "ada", "read", "--topic", "open"], "")?;
+    let mut tools = Tools::start(links.path())?;
+    let quota = "kafka-configs --bootstrap-server {bs} --alter --user ada --client a(b --add-config producer_byte_rate=9";
+    compare(
+        node,
+        &links,
+        &mut tools,
+        [("quota", quota), ("transactions", include_str!("transactions.txt"))],
+    )?;
+    // Kafka's shell refuses the directory of a running node.
+    let copy = links.path().join("copy/of");
+    std::fs::create_dir_all(&copy)?;
+    std::fs::copy(
+        node.data().join("__cluster_metadata-0/00000000000000000000.log"),
+        copy.join("0.log"),
+    )?;
+    compare(node, &links, &mut tools, [("metadata shell", include_str!("metadata_shell.txt"))])
+}
+
+#[test]
+fn replicas_are_verified_to_their_end() -> Result<()> {
+    let (cluster, links) = (Cluster::start(3, &[])?, links()?);
+    cluster.ottla(&["topic", "create", "t", "--replication-factor", "3"], "")?;
+    cluster.ottla(&["produce", "t"], "a\nb\nc\n")?;
+    let mut command = Command::new(links.path().join("kafka-replica-verification.sh"));
+    command.args([
+        "--broker-list",
+        cluster.bootstrap(),
+        "--time",
+        "-2",
+        "--report-interval-ms",
+        "1",
+        "--max-wait-ms",
+        "50",
+    ]);
+    let tool = Process::start(&mut command, &links.path().join("log"))?;
+    let says = |text| {
+        wait_until(text, LIMIT, || tool.output().contains(text)).with_context(|| tool.tail())
+    };
+    says("max lag is 0 for partition t-0 at offset 3 among 1 partitions")?;
+    cluster.stop_node(3)?;
+    cluster.ottla(&["produce", "t"], "d\ne\n")?;
+    says("max lag is 2 for partition t-0 at offset 3")
+}
+
+#[test]
+fn a_node_is_started_read_and_stopped_by_kafkas_scripts() -> Result<()> {
+    // No other node of this machine has this id, so no other is stopped.
+    let port = free_port()?.to_string();
+    let options = NodeOptions::default()
+        .with("node.id", &port)
+        .with("controller.quorum.voters", "")
+        .with("ottla.http.listener", &format!("127.0.0.1:{port}"));
+    let (node, links) = (Node::prepare(options)?, links()?);
+    node.format(Kind::Ottla)?;
+    let script = |name: &str| Command::new(links.path().join(format!("kafka-{name}.sh")));
+    let run = |name: &str, words: &str| run_bounded(script(name).args(words.split(' ')), "", LIMIT);
+    let mut server = Process::start(
+        script("server-start").arg(node.properties_file()),
+        &node.folder().join("log"),
+    )?;
+    wait_until("the node", LIMIT, || server.output().contains(" ready"))?;
+    ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "3"], "")?;
+    let bean = "kafka.server:type=ReplicaManager,name=LeaderCount";
+    let jmx = format!(
+        "--jmx-url service:jmx:rmi:///jndi/rmi://:{port}/jmxrmi --one-time true --date-format 'now' --object-name {bean}"
+    );
+    let expected = format!("\"time\",\"{bean}:Value\"\nnow,3\n");
+    wait_until(&expected, LIMIT, || run("jmx", &jmx).is_ok_and(|ran| ran.stdout == expected))
+        .with_context(|| format!("{:?}", run("jmx", &jmx)))?;
+    assert_eq!(
+        run("jmx", &format!("{jmx}* --report-format properties"))?.stdout,
+        format!("time=now\n{bean}:Value=3\n")
+    );
+    assert_eq!(run("jmx", &format!("{jmx}s"))?.code, Some(1));
+    let own = format!("--node-id={port}");
+    assert_eq!(run("server-stop", &own)?.code, Some(0));
+    ensure!(server.wait(LIMIT)?.success());
+    assert_eq!(run("server-stop", &own)?.stdout, "No kafka server to stop\n");
+    Ok(())
+}

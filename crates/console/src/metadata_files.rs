@@ -1,0 +1,138 @@
+//! The image of a cluster from the files of its metadata log, read without a node.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use ottla_metadata::{ClusterImage, Record, SnapshotLoader};
+use ottla_record::{Batch, DecompressLimits};
+use ottla_types::{LeaderEpoch, Offset, Timestamp};
+
+use crate::segment_file::walk_batches;
+
+/// What the files hold.
+#[derive(Debug, Default)]
+pub struct MetadataFiles {
+    /// The image.
+    pub image: ClusterImage,
+    /// Time of the last batch that was read.
+    pub written: Timestamp,
+}
+
+/// A file that cannot be used.
+#[derive(Debug)]
+pub struct UnusableFile {
+    /// The file.
+    pub path: PathBuf,
+    /// Why; of the kind `InvalidData` if it is the content.
+    pub error: io::Error,
+}
+
+impl fmt::Display for UnusableFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path.display(), self.error)
+    }
+}
+
+impl MetadataFiles {
+    /// Reads the records below `limit` of one file, of `__cluster_metadata-0`, or of the log directory that has it.
+    ///
+    /// # Errors
+    /// A file cannot be read or is damaged, or records are missing.
+    pub fn read(path: &Path, limit: Option<Offset>) -> Result<Self, UnusableFile> {
+        let at = |path: &Path| {
+            let path = path.to_owned();
+            |error| UnusableFile { path, error }
+        };
+        let (limit, mut read) = (limit.unwrap_or(Offset(u64::MAX)), Self::default());
+        let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
+        if !path.is_dir() {
+            let done = if is_log(path) { read.replay(path, limit) } else { read.load(path) };
+            return done.map(|()| read).map_err(at(path));
+        }
+        let inner = path.join("__cluster_metadata-0");
+        let entries = std::fs::read_dir(if inner.is_dir() { &inner } else { path });
+        let files = entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
+        let mut files: Vec<PathBuf> = files.map_err(at(path))?;
+        files.sort();
+        let fits = |path: &&PathBuf| {
+            snapshot_id(path).is_some_and(|(end, _)| Offset::ZERO < end && end <= limit)
+        };
+        if let Some(newest) = files.iter().rfind(fits) {
+            read.load(newest).map_err(at(newest))?;
+        }
+        for log in files.iter().filter(|path| is_log(path)) {
+            read.replay(log, limit).map_err(at(log))?;
+        }
+        Ok(read)
+    }
+
+    fn load(&mut self, path: &Path) -> io::Result<()> {
+        let (end, epoch) = snapshot_id(path).unwrap_or_default();
+        let mut loader = SnapshotLoader::new(end, epoch);
+        let damage = walk(path, |batch, valid| {
+            if !valid || batch.header().attributes.is_control() {
+                return Ok(());
+            }
+            self.written = batch.header().max_timestamp;
+            records(batch)?.iter().try_for_each(|record| loader.add(record).map_err(invalid))
+        })?;
+        self.image = loader.finish();
+        damage.map_or(Ok(()), |why| Err(invalid(why)))
+    }
+
+    /// Applies the batches of a file from the image's end on. On a running node the last batch may be incomplete.
+    fn replay(&mut self, path: &Path, limit: Offset) -> io::Result<()> {
+        let apply = |batch: &Batch, valid: bool| {
+            let (header, end) = (batch.header(), self.image.end());
+            let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or_default());
+            if base < end || limit < header.next_offset() {
+                return Ok(());
+            }
+            self.written = header.max_timestamp;
+            if !valid {
+                Err(invalid(format!("the batch at offset {base} is damaged")))
+            } else if end < base {
+                Err(invalid(format!("the records between {end} and {base} are missing")))
+            } else if header.attributes.is_control() {
+                self.image.advance(header.next_offset(), epoch);
+                Ok(())
+            } else {
+                self.image.apply_batch(base, epoch, &records(batch)?).map_err(invalid)
+            }
+        };
+        walk(path, apply).map(drop)
+    }
+}
+
+/// End offset and epoch in the name of a snapshot.
+fn snapshot_id(path: &Path) -> Option<(Offset, LeaderEpoch)> {
+    let (end, epoch) = path.file_name()?.to_str()?.strip_suffix(".checkpoint")?.split_once('-')?;
+    Some((Offset(end.parse().ok()?), LeaderEpoch(epoch.parse().ok()?)))
+}
+
+/// [`walk_batches`] up to the first error.
+fn walk(
+    path: &Path,
+    mut each: impl FnMut(&Batch, bool) -> io::Result<()>,
+) -> io::Result<Option<String>> {
+    let mut result = Ok(());
+    let damage = walk_batches(std::fs::read(path)?.into(), |_, batch, valid| {
+        if result.is_ok() {
+            result = each(batch, valid);
+        }
+    });
+    result.map(|()| damage)
+}
+
+fn records(batch: &Batch) -> io::Result<Vec<Record>> {
+    let records = batch.records(&DecompressLimits::default()).map_err(invalid)?;
+    records
+        .map(|record| {
+            Record::decode(record.map_err(invalid)?.value.unwrap_or_default()).map_err(invalid)
+        })
+        .collect()
+}
+
+fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+}

@@ -1,0 +1,133 @@
+//! `kafka-client-metrics`: subscriptions to the metrics of clients (KIP-714).
+
+use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType};
+
+use crate::connect::{Properties, admin};
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::help_or_version;
+use crate::java::hash_order;
+use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::output::print_line;
+
+/// Its options.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
+    with_argument("command-config", "file", "A file with settings of the client."),
+    flag("alter", "Create or change a subscription."),
+    flag("delete", "Delete a subscription."),
+    flag("describe", "Show the settings of one subscription, or of all."),
+    flag("list", "List the subscriptions."),
+    with_argument("name", "name", "The subscription."),
+    flag("generate-name", "Give the subscription a random name."),
+    with_argument(
+        "interval",
+        "push interval",
+        "Milliseconds between two pushes; empty for the default.",
+    ),
+    with_argument("match", "k1=v1,k2=v2", "Which clients push, such as client_id=billing.*"),
+    with_argument("metrics", "m1,m2", "Beginnings of the names of the wanted metrics."),
+];
+
+/// Options, and the configs that they set.
+const CONFIGS: [(&str, &str); 3] =
+    [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
+
+/// Runs the tool.
+pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
+    help_or_version(
+        &options,
+        "This tool helps to manipulate and describe client metrics configurations.",
+    )?;
+    check(&options)?;
+    let properties = Properties::of_file(options.one("command-config")?)?;
+    let done = async {
+        let admin = admin(
+            options.one("bootstrap-server")?.unwrap_or_default(),
+            &properties,
+            "adminclient-1",
+        )?;
+        match options.any_of(&["alter", "delete"]) {
+            Some(_) => change(&admin, &options).await,
+            None => show(&admin, &options).await,
+        }
+    };
+    let failed = |message, _| {
+        EarlyExit::stdout(format!("Error while executing client metrics command : {message}"))
+    };
+    done.await.map_err(|exit| exit.caught(failed))
+}
+
+fn check(options: &Options) -> ToolResult<()> {
+    if options.count(&["alter", "delete", "describe", "list"]) != 1 {
+        let text =
+            "Command must include exactly one action: --alter, --delete, --describe or --list.";
+        return Err(EarlyExit::Usage(text.to_owned()));
+    }
+    let wrong = |text| Err(EarlyExit::illegal_argument(text));
+    if !options.has("bootstrap-server") {
+        return wrong("--bootstrap-server must be specified.");
+    }
+    options.exclude("list", &["name"]).map_err(EarlyExit::Usage)?;
+    for action in ["delete", "describe", "list"] {
+        options
+            .exclude(action, &["generate-name", "interval", "match", "metrics"])
+            .map_err(EarlyExit::Usage)?;
+    }
+    if options.has("alter") && options.count(&["name", "generate-name"]) != 1 {
+        return wrong("One of --name or --generate-name must be specified with --alter.");
+    }
+    if options.one("interval")?.is_some_and(|text| !text.is_empty() && text.parse::<i32>().is_err())
+    {
+        return wrong("Invalid interval value. Enter an integer, or leave empty to reset.");
+    }
+    if options.has("delete") && !options.has("name") {
+        return wrong("A client metrics resource name must be specified with --delete.");
+    }
+    Ok(())
+}
+
+/// A subscription without configs is gone, so a deletion is a change of all of them.
+async fn change(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let name = match options.one("name")? {
+        Some(name) => name.to_owned(),
+        None => ottla_console::random_uuid()?.to_string(),
+    };
+    let deletes = options.has("delete");
+    let changed = CONFIGS.into_iter().filter(|(option, _)| deletes || options.has(option));
+    let changes = changed.map(|(option, config)| {
+        let value = Some(options.all(option).join(",")).filter(|value| !value.is_empty());
+        let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
+        ConfigAlteration { name: config.to_owned(), op, value }
+    });
+    let resource = ConfigResource::new(ResourceType::ClientMetrics, &name);
+    admin.alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await?;
+    let done = if deletes { "Deleted" } else { "Altered" };
+    print_line(&format!("{done} client metrics config for {name}."));
+    Ok(())
+}
+
+async fn show(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let mut all = admin.list_config_resources(ResourceType::ClientMetrics).await?;
+    if options.has("list") {
+        print_line(&all.into_iter().map(|one| one.name).collect::<Vec<_>>().join("\n"));
+        return Ok(());
+    }
+    if let Some(name) = options.one("name")? {
+        all.retain(|one| one.name == name);
+        if all.is_empty() {
+            print_line(&format!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config."
+            ));
+        }
+    }
+    for one in all {
+        print_line(&format!("Client metrics configs for {} are:", one.name));
+        let mut configs = admin.describe_configs(&one, None, false).await?;
+        hash_order(&mut configs, 16, |config| &config.name);
+        for config in configs {
+            print_line(&format!("  {}={}", config.name, config.value.as_deref().unwrap_or("null")));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! `kafka-jmx`. A node has no Java RMI, so the MBeans come from its `/jolokia/`.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ottla_net::Endpoint;
+use serde_json::{Value, json};
+
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::help_or_version;
+use crate::java::{double, list};
+use crate::java_time::{local, now, strftime};
+use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::output::print_bytes;
+
+/// Its options.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    with_argument("object-name", "name", "An MBean or a pattern; may be repeated. All by default."),
+    with_argument("attributes", "name", "Only these attributes, with commas between them."),
+    with_argument(
+        "reporting-interval",
+        "ms",
+        "Time between two reports; 2000. With -1 there is one.",
+    ),
+    OptionSpec {
+        name: "one-time",
+        argument: Argument::Optional("one-time"),
+        about: "Report once.",
+    },
+    with_argument("date-format", "format", "Form of the time, as for Java's SimpleDateFormat."),
+    with_argument(
+        "jmx-url",
+        "service-url",
+        "The node's ottla.http.listener, in a URL of JMX or HTTP.",
+    ),
+    with_argument("report-format", "report-format", "original, properties, csv or tsv."),
+    with_argument("jmx-auth-prop", "jmx-auth-prop", "USER=PASSWORD of that listener."),
+    with_argument("jmx-ssl-enable", "ssl-enable", "true if that listener has a certificate."),
+    flag("wait", "Wait up to ten seconds until the MBeans exist."),
+];
+
+const WAIT: Duration = Duration::from_secs(10);
+/// All MBeans of a node with a hundred thousand partitions fit.
+const ANSWER_MAX: usize = 256 << 20;
+
+struct Query<'a> {
+    endpoint: Endpoint,
+    login: Option<String>,
+    objects: Vec<&'a str>,
+    attributes: Option<&'a str>,
+}
+
+/// Runs the tool.
+pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments)?;
+    help_or_version(&options, "Dump JMX values to standard output.")?;
+    let query = Query::new(&options)?;
+    let date = options.one("date-format")?.map(strftime).transpose()?;
+    let form = options.one("report-format")?.unwrap_or_default().to_lowercase();
+    let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
+    let mut values = query.first(options.has("wait")).await?;
+    // Columns stay as they are when MBeans come and go.
+    let keys: Vec<String> = ["time".to_owned()].into_iter().chain(values.keys().cloned()).collect();
+    let mut head = format!("\"{}\"\n", keys.join("\",\""));
+    loop {
+        values.insert(
+            "time".to_owned(),
+            date.as_ref().map_or_else(|| now().to_string(), |form| local(now(), form)),
+        );
+        let cells = keys.iter().map(|key| (key, values.get(key).map_or("", String::as_str)));
+        let text: String = match form.as_str() {
+            "properties" => cells.map(|(key, value)| format!("{key}={value}\n")).collect(),
+            "csv" => cells.map(|(key, value)| format!("{key},\"{value}\"\n")).collect(),
+            "tsv" => cells.map(|(key, value)| format!("{key}\t{value}\n")).collect(),
+            _ => {
+                std::mem::take(&mut head)
+                    + &cells.map(|cell| cell.1).collect::<Vec<_>>().join(",")
+                    + "\n"
+            }
+        };
+        let goes_on = print_bytes(text.as_bytes()) && !options.has("one-time");
+        let Some(millis) = interval.filter(|_| goes_on) else { return Ok(()) };
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        values = query.read().await?.0;
+    }
+}
+
+impl<'a> Query<'a> {
+    fn new(options: &'a Options) -> ToolResult<Self> {
+        let url = options.one("jmx-url")?.unwrap_or("127.0.0.1:9404");
+        let encrypted = url.starts_with("https:")
+            || options.one("jmx-ssl-enable")?.is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        let address =
+            url.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
+        let host = if address.starts_with(':') { "localhost" } else { "" };
+        let scheme = if encrypted { "https" } else { "http" };
+        // Names keep the order of their keys, as Java prints them.
+        let url = format!("{scheme}://{host}{address}/jolokia/?canonicalNaming=false");
+        let endpoint = ottla_client::identity_provider(&url, None);
+        let mut endpoint =
+            endpoint.map_err(|error| EarlyExit::stderr(format!("--jmx-url: {error}")))?;
+        endpoint.answer_max = ANSWER_MAX;
+        let login = options
+            .one("jmx-auth-prop")?
+            .map(|pair| format!("Basic {}", STANDARD.encode(pair.replacen('=', ":", 1))));
+        let objects =
+            if options.has("object-name") { options.all("object-name") } else { vec!["*:*"] };
+        Ok(Self { endpoint, login, objects, attributes: options.one("attributes")? })
+    }
+
+    async fn first(&self, waits: bool) -> ToolResult<BTreeMap<String, String>> {
+        let begun = Instant::now();
+        loop {
+            let failure = match self.read().await {
+                Ok((_, missing)) if waits && !missing.is_empty() => EarlyExit::stderr(format!(
+                    "Could not find all requested object names after {} ms. Missing {}",
+                    WAIT.as_millis(),
+                    missing.join(",")
+                )),
+                Ok((values, _)) if values.is_empty() => EarlyExit::stderr(format!(
+                    "No matched attributes for the queried objects {}.",
+                    list(&self.objects)
+                )),
+                Ok((values, _)) => return Ok(values),
+                Err(failure) => failure,
+            };
+            if !waits || WAIT <= begun.elapsed() {
+                return Err(failure);
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// The values by `MBEAN:ATTRIBUTE`, and the names that match nothing.
+    async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
+        let failed = |why: String| {
+            EarlyExit::stderr(format!(
+                "Could not read MBeans at {}: {why}. Host and port of --jmx-url must be the node's ottla.http.listener.",
+                self.endpoint
+            ))
+        };
+        let reads: Value =
+            self.objects.iter().map(|name| json!({"type": "read", "mbean": name})).collect();
+        let answer = self.endpoint.submit(self.login.as_deref(), reads.to_string()).await;
+        let answer = answer.map_err(|error| failed(error.to_string()))?;
+        if answer.status == 401 {
+            return Err(EarlyExit::stderr(
+                "The node wants its ottla.http.user and password: --jmx-auth-prop USER=PASSWORD",
+            ));
+        }
+        let answers: Vec<Value> = serde_json::from_slice(&answer.body)
+            .map_err(|_| failed(format!("status {}", answer.status)))?;
+        let (mut values, mut missing) = (BTreeMap::new(), Vec::new());
+        for (name, answer) in self.objects.iter().zip(&answers) {
+            match answer.get("value") {
+                Some(Value::Object(beans)) if name.contains(['*', '?']) => {
+                    beans.iter().for_each(|(name, bean)| self.note(name, bean, &mut values));
+                }
+                Some(bean) => self.note(name, bean, &mut values),
+                None => missing.push(*name),
+            }
+        }
+        Ok((values, missing))
+    }
+
+    fn note(&self, name: &str, bean: &Value, values: &mut BTreeMap<String, String>) {
+        for (attribute, value) in bean.as_object().into_iter().flatten() {
+            if self.attributes.is_none_or(|wanted| wanted.split(',').any(|one| one == attribute)) {
+                let text = value
+                    .as_f64()
+                    .filter(|_| value.is_f64())
+                    .map(double)
+                    .or_else(|| value.as_str().map(str::to_owned));
+                values.insert(
+                    format!("{name}:{attribute}"),
+                    text.unwrap_or_else(|| value.to_string()),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! `kafka-metadata-shell`: the metadata of a snapshot or a log as a tree of files. It takes no lock and changes nothing.
+
+mod tree;
+
+use std::io::{BufRead, IsTerminal};
+use std::path::Path;
+
+use regex::Regex;
+
+use self::tree::Node;
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::output::{print_bytes, print_line};
+
+const USAGE: &str = "usage: kafka-metadata-shell [-h] --snapshot SNAPSHOT [command [command ...]]";
+const HELP: &str = "\
+SNAPSHOT is a .checkpoint file, the first .log file, or the directory __cluster_metadata-0.
+Without a command, commands are read from stdin. Paths may have *, ? and {a,b}.
+
+  cat PATH...   shows files                  cd [PATH]   changes the directory
+  find [PATH]   lists all below a directory  pwd         shows the directory
+  ls [PATH]     lists a directory            history     shows the commands so far
+  tree PATH...  shows all below a directory  exit        ends the shell";
+
+/// Runs the tool.
+pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
+    let (mut words, mut path, mut command) =
+        (arguments.iter().map(String::as_str), None, Vec::new());
+    while let Some(word) = words.next() {
+        match word {
+            "-h" | "--help" => return Err(EarlyExit::success(format!("{USAGE}\n\n{HELP}"))),
+            "-s" | "--snapshot" => path = words.next(),
+            _ if word.starts_with("--snapshot=") => path = word.strip_prefix("--snapshot="),
+            _ => command.push(word),
+        }
+    }
+    let missing =
+        format!("{USAGE}\nkafka-metadata-shell: error: argument --snapshot/-s is required");
+    let path = path.ok_or_else(|| EarlyExit::stderr(missing))?;
+    let read = ottla_console::MetadataFiles::read(Path::new(path), None);
+    let root = tree::root(&read.map_err(|error| EarlyExit::stderr(format!("Error: {error}")))?);
+    let mut shell = Shell { root: &root, here: Vec::new() };
+    if !command.is_empty() {
+        shell.execute(&command);
+        return Ok(());
+    }
+    let (mut lines, mut history) = (std::io::stdin().lock().lines(), Vec::new());
+    loop {
+        if std::io::stdin().is_terminal() {
+            print_bytes(b">> ");
+        }
+        let Some(line) = lines.next().transpose()? else { return Ok(()) };
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["exit"] => return Ok(()),
+            ["history", ..] => print_line(&history.join("\n")),
+            ref words => shell.execute(words),
+        }
+        history.push(format!("{:>4}  {line}", history.len()));
+    }
+}
+
+/// Names and nodes from below the root down to a node.
+type Trail<'a> = Vec<(&'a str, &'a Node)>;
+
+struct Shell<'a> {
+    root: &'a Node,
+    here: Trail<'a>,
+}
+
+impl<'a> Shell<'a> {
+    fn execute(&mut self, words: &[&str]) {
+        let Some((&command, paths)) = words.split_first() else { return };
+        let or_here = if paths.is_empty() { &["."] } else { paths };
+        match command {
+            "pwd" => print_line(&format!(
+                "/{}",
+                self.here.iter().map(|step| step.0).collect::<Vec<_>>().join("/")
+            )),
+            "help" | "man" => print_line(HELP),
+            "ls" => self.list(or_here),
+            "cd" => {
+                let path = paths.first().unwrap_or(&"/");
+                match self.find(command, path).pop() {
+                    Some(trail) if matches!(self.end(&trail).1, Node::Directory(_)) => {
+                        self.here = trail
+                    }
+                    Some(_) => print_line(&format!("cd: {path}: not a directory.")),
+                    None => {}
+                }
+            }
+            "cat" | "tree" | "find" => {
+                for path in or_here {
+                    for trail in self.find(command, path) {
+                        match (command, self.end(&trail).1) {
+                            ("find", node) => print_paths(path, node),
+                            ("cat", Node::Directory(_)) => {
+                                print_line(&format!("cat: {path}: Is a directory"))
+                            }
+                            (_, node) => print_tree("", node),
+                        }
+                    }
+                }
+            }
+            _ => print_line(&format!("invalid choice: '{command}'; `help` shows the commands")),
+        }
+    }
+
+    fn list(&self, paths: &[&str]) {
+        let found: Vec<_> = paths
+            .iter()
+            .flat_map(|path| self.find("ls", path))
+            .map(|trail| self.end(&trail))
+            .collect();
+        let files = found.iter().filter(|(_, node)| matches!(node, Node::File(_)));
+        let mut blocks = vec![files.map(|(name, _)| format!("{name}\n")).collect::<String>()];
+        for (name, node) in found.iter().filter(|(_, node)| node.children().next().is_some()) {
+            let head = if found.len() == 1 { String::new() } else { format!("{name}:\n") };
+            blocks.push(node.children().fold(head, |block, (name, _)| block + name + "\n"));
+        }
+        blocks.retain(|block| !block.is_empty());
+        print_bytes(blocks.join("\n").as_bytes());
+    }
+
+    fn end(&self, trail: &Trail<'a>) -> (&'a str, &'a Node) {
+        trail.last().copied().unwrap_or(("/", self.root))
+    }
+
+    /// What a path matches; says so if that is nothing.
+    fn find(&self, command: &str, path: &str) -> Vec<Trail<'a>> {
+        let mut start = if path.starts_with('/') { Vec::new() } else { self.here.clone() };
+        // As in Kafka, `..` takes back the part before it, whatever that matches.
+        let mut parts = Vec::new();
+        for part in path.split('/').filter(|part| !["", "."].contains(part)) {
+            if part != ".." {
+                parts.push(part);
+            } else if parts.pop().is_none() {
+                start.pop();
+            }
+        }
+        let mut found = vec![start];
+        for part in parts {
+            let pattern = glob(part);
+            let fits = |(name, _): &(&str, _)| {
+                *name == part || pattern.as_ref().is_some_and(|it| it.is_match(name))
+            };
+            let below = found.iter().flat_map(|trail| {
+                self.end(trail).1.children().filter(fits).map(|step| [&trail[..], &[step]].concat())
+            });
+            found = below.collect();
+        }
+        if found.is_empty() {
+            let text = match command {
+                "cat" | "tree" => "No such file or directory",
+                "cd" => "no such directory",
+                _ => "no such file or directory",
+            };
+            print_line(&format!("{command}: {path}: {text}."));
+        }
+        found
+    }
+}
+
+fn glob(pattern: &str) -> Option<Regex> {
+    let parts = pattern.chars().map(|letter| match letter {
+        '*' => ".*".to_owned(),
+        '?' => ".".to_owned(),
+        '{' => "(".to_owned(),
+        '}' => ")".to_owned(),
+        ',' if pattern.contains('{') => "|".to_owned(),
+        other => regex::escape(&other.to_string()),
+    });
+    Regex::new(&format!("^({})$", parts.collect::<String>())).ok()
+}
+
+fn print_paths(path: &str, node: &Node) {
+    print_line(path);
+    let above = if path == "/" { "" } else { path };
+    node.children().for_each(|(name, child)| print_paths(&format!("{above}/{name}"), child));
+}
+
+fn print_tree(indent: &str, node: &Node) {
+    if let Node::File(text) = node {
+        print_line(&format!("{indent}{text}"));
+    }
+    for (name, child) in node.children() {
+        print_line(&format!("{indent}{name}:"));
+        print_tree(&format!("{indent}  "), child);
+    }
+}

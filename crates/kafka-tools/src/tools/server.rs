@@ -1,0 +1,98 @@
+//! `kafka-server-start` and `kafka-server-stop`: `ottla server`, for scripts and units that were written for Kafka.
+
+use std::fs::File;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use ottla_sys::{Notice, RunningProgram};
+
+use crate::connect::Properties;
+use crate::early_exit::{EarlyExit, ToolResult};
+
+/// Becomes the node, or with `-daemon` starts it in the background.
+pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
+    let in_background = arguments.first().is_some_and(|first| first == "-daemon");
+    let arguments = arguments.get(usize::from(in_background)..).unwrap_or_default();
+    if arguments.is_empty() {
+        return Err(EarlyExit::stdout(
+            "USAGE: kafka-server-start.sh [-daemon] server.properties [--override property=value]*",
+        ));
+    }
+    let mut node = Command::new(std::env::current_exe()?);
+    node.arg0("ottla").arg("server").args(arguments);
+    if !in_background {
+        return Err(node.exec().into());
+    }
+    let folder = std::env::var_os("LOG_DIR").map_or_else(beside_bin, PathBuf::from);
+    let path = folder.join("kafkaServer.out");
+    let log = std::fs::create_dir_all(&folder)
+        .and_then(|()| File::options().create(true).append(true).open(&path));
+    let log = log.map_err(|error| {
+        EarlyExit::stderr(format!("{}: {error}. LOG_DIR names another folder.", path.display()))
+    })?;
+    // In a group of its own it gets no signal from the terminal.
+    node.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+    Ok(())
+}
+
+/// Kafka's `logs` beside the folder of the script; in the working directory if the shell has found it by `PATH`.
+fn beside_bin() -> PathBuf {
+    let own = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let bin = own.parent().filter(|bin| !bin.as_os_str().is_empty());
+    bin.map_or_else(|| "logs".into(), |bin| bin.join("../logs"))
+}
+
+/// Signals the nodes of this machine, or those with one id or role; it does not wait for their end.
+pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
+    let filters = [("--node-id=", "node.id"), ("--process-role=", "process.roles")];
+    // Kafka's script passes over a mistyped filter, and stops all.
+    if !arguments.iter().all(|word| filters.iter().any(|(option, _)| word.starts_with(option))) {
+        return Err(EarlyExit::stdout(
+            "USAGE: kafka-server-stop.sh [--node-id=ID | --process-role=ROLES]",
+        ));
+    }
+    let wanted = filters.iter().find_map(|(option, key)| {
+        Some((*key, arguments.iter().find_map(|word| word.strip_prefix(option))?))
+    });
+    let signal = match std::env::var("SIGNAL").unwrap_or_default().trim_start_matches("SIG") {
+        "" | "TERM" | "INT" | "15" | "2" => Notice::Terminate,
+        "KILL" | "9" => Notice::Kill,
+        other => {
+            return Err(EarlyExit::stderr(format!(
+                "SIGNAL is {other}; a node stops by TERM, INT or KILL"
+            )));
+        }
+    };
+    let mut nodes = ottla_sys::running_programs()?;
+    nodes.retain(|one| {
+        is_node(&one.arguments)
+            && wanted
+                .is_none_or(|(key, value)| settings(one).get(key).map(str::trim) == Some(value))
+    });
+    if nodes.is_empty() {
+        return Err(EarlyExit::stdout("No kafka server to stop"));
+    }
+    let failures = nodes.iter().filter_map(|one| {
+        ottla_sys::notify(one.pid, signal)
+            .err()
+            .map(|error| format!("process {}: {error}", one.pid))
+    });
+    let failures: Vec<_> = failures.collect();
+    if failures.is_empty() { Ok(()) } else { Err(EarlyExit::stderr(failures.join("\n"))) }
+}
+
+fn is_node(arguments: &[String]) -> bool {
+    matches!(arguments, [program, command, ..] if Path::new(program).ends_with("ottla") && command == "server")
+}
+
+/// What the node's file and its `--override` set.
+fn settings(node: &RunningProgram) -> Properties {
+    let words = || node.arguments.iter().skip(2);
+    let file = words().map(|word| node.directory.join(word)).find(|path| path.is_file());
+    let mut settings =
+        Properties::of_file(file.as_deref().and_then(Path::to_str)).unwrap_or_default();
+    settings
+        .extend(&words().map(|word| word.trim_start_matches("--override=")).collect::<Vec<_>>());
+    settings
+}

@@ -1,0 +1,360 @@
+//! `kafka-streams-application-reset`: lets an application of Kafka Streams read its input again.
+
+use std::collections::BTreeMap;
+
+use ottla_client::{Admin, OffsetSpec};
+use ottla_console::saved_offsets::{self, Unusable};
+use ottla_protocol::LeaveGroupRequest;
+use ottla_protocol::leave_group_request::MemberIdentity;
+use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
+
+use crate::connect::{Properties, admin};
+use crate::early_exit::{EarlyExit, ToolResult, refuse};
+use crate::help_or_version;
+use crate::java::{hash_order, hash_order_by, list, partition_hash};
+use crate::java_time::{millis_of_date, millis_of_duration, now};
+use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::output::{print_error, print_line};
+
+/// Its options.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    with_argument("application-id", "id", "REQUIRED: the application.id."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "Where the cluster is; localhost:9092.",
+    ),
+    with_argument(
+        "input-topics",
+        "list",
+        "Topics whose offsets are reset, by default to the earliest.",
+    ),
+    with_argument("intermediate-topics", "list", "Deprecated: topics whose offsets go to the end."),
+    with_argument("internal-topics", "list", "Delete only these of the internal topics."),
+    with_argument("to-offset", "Long", "Reset to this offset."),
+    with_argument("to-datetime", "String", "Reset to this time: YYYY-MM-DDThh:mm:ss.sss."),
+    with_argument("by-duration", "String", "Reset to so long ago: PnDTnHnMnS."),
+    flag("to-earliest", "Reset to the first record."),
+    flag("to-latest", "Reset to the end."),
+    with_argument("from-file", "String", "Reset to the lines TOPIC,PARTITION,OFFSET of a file."),
+    with_argument("shift-by", "number-of-offsets", "Move offsets by so many, also backwards."),
+    with_argument("config-file", "file name", "Deprecated name of --command-config."),
+    with_argument("command-config", "file name", "A file with settings of the client."),
+    flag("force", "Remove members that are left in the group. Stop all instances first."),
+    flag("dry-run", "Show what would be done, and change nothing."),
+];
+
+const ABOUT: &str = "Resets the offsets of an application's input topics and deletes its internal topics for good: try \
+                     --dry-run first.\nOutput topics stay. Delete the local state of each instance yourself (state.dir), or \
+                     results will be wrong.";
+const TARGETS: [&str; 7] = [
+    "to-offset",
+    "to-datetime",
+    "by-duration",
+    "to-earliest",
+    "to-latest",
+    "from-file",
+    "shift-by",
+];
+
+type Partition = (String, PartitionIndex);
+type Offsets = BTreeMap<Partition, Offset>;
+
+/// One run.
+struct Reset<'a> {
+    admin: Admin,
+    options: &'a Options,
+    group: &'a str,
+    /// All topics, with their partitions.
+    topics: BTreeMap<String, Vec<PartitionIndex>>,
+}
+
+/// Runs the tool.
+pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
+    options.demand(&["application-id"]).map_err(EarlyExit::Usage)?;
+    help_or_version(&options, ABOUT)?;
+    for target in TARGETS {
+        let others: Vec<_> = TARGETS.into_iter().filter(|other| *other != target).collect();
+        options.exclude(target, &others).map_err(EarlyExit::Usage)?;
+    }
+    options.exclude("config-file", &["command-config"]).map_err(EarlyExit::Usage)?;
+    reset(&options)
+        .await
+        .map_err(|exit| exit.caught(|_, full| EarlyExit::stderr(format!("ERROR: {full}"))))
+}
+
+async fn reset(options: &Options) -> ToolResult<()> {
+    if options.has("config-file") {
+        print_line(
+            "Option --config-file has been deprecated and will be removed in a future version. Use --command-config instead.",
+        );
+    }
+    let properties =
+        Properties::of_file(options.one("config-file")?.or(options.one("command-config")?))?;
+    let admin = admin(
+        options.one("bootstrap-server")?.unwrap_or("localhost:9092"),
+        &properties,
+        "adminclient-1",
+    )?;
+    let topics = admin.client().metadata(None, false).await?.topics.into_iter();
+    let topics = topics
+        .map(|topic| (topic.name, topic.partitions.iter().map(|one| one.index).collect()))
+        .collect();
+    let reset =
+        Reset { admin, options, group: options.one("application-id")?.unwrap_or_default(), topics };
+    // First, so that a wrong name changes nothing.
+    let (how, internal) = reset.internal_topics()?;
+    reset.remove_members().await?;
+    if options.has("dry-run") {
+        print_line(
+            "----Dry run displays the actions which will be performed when running Streams Reset Tool----",
+        );
+    }
+    let all_found = reset.announce_topics();
+    Box::pin(reset.move_offsets()).await?;
+    print_line(&format!("Deleting {how} internal topics {}", list(&internal)));
+    if !options.has("dry-run") && !internal.is_empty() {
+        for (name, result) in internal.iter().zip(reset.admin.delete_topics(&internal).await?) {
+            result.inspect_err(|_| print_error(&format!("ERROR: deleting topic {name}")))?;
+        }
+    }
+    print_line("Done.");
+    if all_found { Ok(()) } else { Err(EarlyExit::stderr("")) }
+}
+
+impl Reset<'_> {
+    /// The topics that `--KIND-topics` names.
+    fn named(&self, kind: &str) -> Vec<&str> {
+        let lists = self.options.all(&format!("{kind}-topics")).into_iter();
+        lists.flat_map(|list| list.split(',')).filter(|name| !name.is_empty()).collect()
+    }
+
+    fn internal_topics(&self) -> ToolResult<(&'static str, Vec<&str>)> {
+        let users = [self.named("input"), self.named("intermediate")].concat();
+        let all = self.topics.keys().map(String::as_str);
+        let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal(name)).collect();
+        hash_order(&mut all, 16, |name| name);
+        all.retain(|name| is_internal_of(self.group, name) && !users.contains(name));
+        let chosen = self.named("internal");
+        match chosen.iter().find(|name| !all.contains(name)) {
+            Some(name) => Err(EarlyExit::illegal_argument(format!(
+                "{name} in --internal-topics is no internal topic of this application; it has {}",
+                list(all)
+            ))),
+            None if chosen.is_empty() => Ok(("inferred", all)),
+            None => Ok(("specified", chosen)),
+        }
+    }
+
+    async fn remove_members(&self) -> ToolResult<()> {
+        let group = self.group;
+        let members = match self.admin.describe_group(group).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
+            described => described?.members,
+        };
+        if members.is_empty() {
+            return Ok(());
+        }
+        if !self.options.has("force") {
+            return Err(EarlyExit::stderr(format!(
+                "ERROR: Consumer group '{group}' is still active and has following members: {}. Stop all instances of the \
+                 application; --force removes members that are left.",
+                list(members.iter().map(|one| &one.id))
+            )));
+        }
+        print_line(&format!("Force deleting all active members in the group: {group}"));
+        if self.options.has("dry-run") {
+            return Ok(());
+        }
+        let members = members.iter().map(|one| MemberIdentity {
+            member_id: one.id.as_str().into(),
+            group_instance_id: one.instance_id.as_deref().map(Into::into),
+            reason: None,
+        });
+        let request = LeaveGroupRequest {
+            group_id: group.into(),
+            members: members.collect(),
+            ..Default::default()
+        };
+        let answer = self.admin.client().coordinator(group).await?.send(&request).await?;
+        let codes = answer.members.iter().map(|one| one.error_code).chain([answer.error_code]);
+        // An unknown member has left meanwhile.
+        codes
+            .filter(|code| *code != ErrorCode::UnknownMemberId.code())
+            .try_for_each(|code| refuse(code, None))
+    }
+
+    /// Returns whether all named topics exist.
+    fn announce_topics(&self) -> bool {
+        if self.options.has("intermediate-topics") {
+            print_line(
+                "WARN: `--intermediate-topics` is deprecated and will be removed in a future release",
+            );
+        }
+        let mut kinds = vec![("input", "Reset-offsets", " "), ("intermediate", "Seek-to-end", "")];
+        kinds.retain(|(kind, ..)| !self.named(kind).is_empty());
+        if kinds.is_empty() {
+            print_line("No input or intermediate topics specified. Skipping seek.");
+        }
+        for (kind, action, _) in &kinds {
+            print_line(&format!("{action} for {kind} topics {}", list(self.named(kind))));
+        }
+        let mut all_found = true;
+        for (kind, _, blank) in kinds {
+            let missing =
+                self.named(kind).into_iter().filter(|name| !self.topics.contains_key(*name));
+            let lines: String = missing.map(|name| format!("\nTopic:{blank}{name}")).collect();
+            if !lines.is_empty() {
+                print_line(&format!("Following {kind} topics are not found, skipping them{lines}"));
+                all_found = false;
+            }
+        }
+        all_found
+    }
+
+    async fn move_offsets(&self) -> ToolResult<()> {
+        let group = self.group;
+        let mut offsets = self.look_up("input", OffsetSpec::Latest).await?;
+        if !offsets.is_empty() {
+            print_line(&format!(
+                "Following input topics offsets will be reset to (for consumer group {group})"
+            ));
+            offsets = self.targets(offsets).await?;
+            for ((topic, index), offset) in in_java_order(&offsets) {
+                print_line(&format!("Topic: {topic} Partition: {index} Offset: {offset}"));
+            }
+        }
+        let mut ends = self.look_up("intermediate", OffsetSpec::Latest).await?;
+        ends.retain(|partition, _| !offsets.contains_key(partition));
+        if !ends.is_empty() {
+            print_line(&format!(
+                "Following intermediate topics offsets will be reset to end (for consumer group {group})"
+            ));
+            in_java_order(&ends)
+                .iter()
+                .for_each(|((topic, _), _)| print_line(&format!("Topic: {topic}")));
+        }
+        offsets.append(&mut ends);
+        if !offsets.is_empty() {
+            if !self.options.has("dry-run") {
+                self.admin.alter_group_offsets(group, &offsets).await?;
+            }
+            print_line("Done.");
+        }
+        Ok(())
+    }
+
+    /// The new offsets of the input topics, which end at `ends`.
+    async fn targets(&self, ends: Offsets) -> ToolResult<Offsets> {
+        let target = self.options.any_of(&TARGETS).unwrap_or_default();
+        let text = self.options.one(target)?.unwrap_or_default();
+        let firsts = self.look_up("input", OffsetSpec::Earliest).await?;
+        let number = || self.options.number::<i64>(target).map(Option::unwrap_or_default);
+        let (bases, shift): (Offsets, i64) = match target {
+            "to-latest" => return Ok(ends),
+            "to-datetime" => return self.since(millis_of_date(text)?, &ends).await,
+            "by-duration" => {
+                return self.since(now().saturating_sub(millis_of_duration(text)?), &ends).await;
+            }
+            "to-offset" => {
+                (ends.keys().map(|key| (key.clone(), Offset::ZERO)).collect(), number()?)
+            }
+            "from-file" => (self.saved(text).await?, 0),
+            "shift-by" => {
+                let committed = self.admin.group_offsets(self.group).await?.into_iter();
+                (
+                    ends.clone()
+                        .into_iter()
+                        .chain(committed.map(|(key, at)| (key, at.offset)))
+                        .collect(),
+                    number()?,
+                )
+            }
+            _ => return Ok(firsts),
+        };
+        let bounded = in_java_order(&ends).into_iter().map(|(key, end)| {
+            let lacking = || {
+                EarlyExit::illegal_argument(format!("{text} has no offset for {}-{}", key.0, key.1))
+            };
+            let wanted = bases.get(key).ok_or_else(lacking)?.to_wire().saturating_add(shift);
+            Ok((key.clone(), within(wanted, firsts.get(key).copied().unwrap_or_default(), *end)))
+        });
+        bounded.collect()
+    }
+
+    async fn since(&self, millis: i64, ends: &Offsets) -> ToolResult<Offsets> {
+        let mut found = self.look_up("input", OffsetSpec::At(Timestamp(millis.max(0)))).await?;
+        for (key @ (topic, index), end) in in_java_order(ends) {
+            found.entry(key.clone()).or_insert_with(|| {
+                print_line(&format!(
+                    "Partition {index} from topic {topic} is empty, without a committed record. Falling back to latest \
+                     known offset."
+                ));
+                *end
+            });
+        }
+        Ok(found)
+    }
+
+    async fn saved(&self, path: &str) -> ToolResult<Offsets> {
+        let loaded =
+            saved_offsets::load(self.admin.client(), path, &[self.group.to_owned()], &[self.group])
+                .await;
+        let (plans, warnings) = loaded.map_err(|unusable| match unusable {
+            Unusable::Unreadable(why) => {
+                EarlyExit::stderr(format!("ERROR: Unable to read file {path}{why}"))
+            }
+            Unusable::Invalid(lines) => EarlyExit::stderr(format!("ERROR: {}", lines.join("\n"))),
+            Unusable::Client(error) => error.into(),
+        })?;
+        warnings.iter().for_each(|text| print_error(&format!("Warning: {text}")));
+        Ok(plans.into_values().flatten().map(|(key, (offset, _))| (key, offset)).collect())
+    }
+
+    async fn look_up(&self, kind: &str, spec: OffsetSpec) -> ToolResult<Offsets> {
+        let mut found = Offsets::new();
+        for (topic, partitions) in
+            self.named(kind).into_iter().filter_map(|name| self.topics.get_key_value(name))
+        {
+            for (index, at) in self.admin.list_offsets(topic, partitions, spec).await? {
+                found.extend(at?.offset.map(|offset| ((topic.clone(), index), offset)));
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn within(wanted: i64, first: Offset, end: Offset) -> Offset {
+    let (how, bound) = match Offset::from_wire(wanted) {
+        Some(offset) if end <= offset => ("higher than latest", end),
+        Some(offset) if first < offset => return offset,
+        _ => ("lower than earliest", first),
+    };
+    print_line(&format!("New offset ({wanted}) is {how} offset. Value will be set to {bound}"));
+    bound
+}
+
+fn in_java_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
+    let mut all: Vec<_> = offsets.iter().collect();
+    hash_order_by(&mut all, 16, |((topic, index), _)| partition_hash(topic, *index));
+    all
+}
+
+/// Whether Kafka Streams gives such a name to a topic of this application.
+fn is_internal_of(application: &str, topic: &str) -> bool {
+    let named = [
+        "-changelog",
+        "-repartition",
+        "-subscription-registration-topic",
+        "-subscription-response-topic",
+    ];
+    let numbered =
+        ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
+    let join = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
+    let is_join = join.is_some_and(|(name, number)| {
+        number.parse::<u64>().is_ok() && numbered.iter().any(|end| name.ends_with(end))
+    });
+    topic.starts_with(&format!("{application}-"))
+        && (is_join || named.iter().any(|end| topic.ends_with(end)))
+}
