@@ -142,7 +142,7 @@ pub(crate) enum Command {
     /// Brokers: list, describe, drain, unregister
     #[command(subcommand)]
     Broker(BrokerCommand),
-    /// The cluster: health, brokers, features, API versions, log directories
+    /// The cluster: health, brokers, features, upgrades, restarts, API versions, log directories
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// The metadata quorum
@@ -185,7 +185,7 @@ pub(crate) enum Command {
     /// ports. It changes nothing. It compares this machine's clock with that of the quorum's leader, and does
     /// not check whether NTP runs.
     Doctor(DoctorArgs),
-    /// Dashboards for Grafana and alerting rules for Prometheus
+    /// Dashboards for Grafana, alerting rules for Prometheus, manual pages
     #[command(subcommand)]
     Generate(GenerateCommand),
     /// Makes links with the names of Kafka's tools, such as kafka-topics.sh

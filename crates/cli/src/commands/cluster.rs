@@ -1,6 +1,9 @@
-//! `ottla cluster`: health, brokers, features, API versions, log directories.
+//! `ottla cluster`: health, brokers, features, upgrades, API versions, log directories.
 
 mod health;
+mod nodes;
+mod roll;
+mod upgrade;
 
 use clap::Subcommand;
 use ottla_client::{Admin, FeatureUpgrade};
@@ -39,6 +42,14 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Releases of the nodes, and the features that wait for them: status, finalize, downgrade
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
+    /// Restarts all nodes one at a time, each only when all replicas are in sync
+    ///
+    /// Brokers come first and the leader of the controllers last. Without --command it shows that order, and ends with 10
+    /// if no node may be restarted now.
+    Roll(roll::RollArgs),
     /// Shows the APIs that the bootstrap broker offers
     ApiVersions,
     /// Shows log directories and their contents
@@ -72,6 +83,8 @@ pub(crate) async fn run(
                 set_features(&admin, &upgrade, FeatureUpgrade::Upgrade, dry_run, terminal).await?;
             }
         }
+        ClusterCommand::Upgrade(command) => upgrade::run(command, &admin, terminal).await?,
+        ClusterCommand::Roll(args) => return roll::run(&args, &admin, terminal).await,
         ClusterCommand::ApiVersions => api_versions(&admin, terminal).await?,
         ClusterCommand::LogDirs { broker } => return log_dirs(&admin, broker, terminal).await,
     }

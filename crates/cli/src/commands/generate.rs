@@ -1,4 +1,4 @@
-//! `ottla generate`: Grafana dashboards and Prometheus rules for monitoring a cluster.
+//! `ottla generate`: Grafana dashboards and Prometheus rules for monitoring a cluster, and manual pages.
 //!
 //! Made from the tables in `dashboards` and `alerts`, without connecting to a broker.
 
@@ -13,7 +13,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::{Args, CommandFactory, Subcommand};
 
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
@@ -31,6 +31,12 @@ pub(crate) enum GenerateCommand {
     /// Each alert links to a page with instructions. Each cluster must be a Prometheus job of its own, with all its
     /// nodes.
     PrometheusRules(RulesArgs),
+    /// Writes a manual page for each command
+    Man {
+        /// Directory for the pages; created if missing
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 /// Arguments of `ottla generate grafana`.
@@ -60,6 +66,11 @@ pub(crate) struct RulesArgs {
 pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
         GenerateCommand::Grafana(args) => grafana(args, terminal)?,
+        GenerateCommand::Man { dir } => {
+            let written = std::fs::create_dir_all(dir)
+                .and_then(|()| clap_mangen::generate_to(crate::Cli::command(), dir));
+            written.map_err(|error| unwritten(dir, &error))?;
+        }
         GenerateCommand::PrometheusRules(args) => {
             let rules = rules::yaml(alerts::ALL, &args.runbook)?;
             match &args.file {

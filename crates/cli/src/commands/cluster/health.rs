@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::{
-    Admin, ClusterMetadata, ConfigResource, Node, PartitionMetadata, QuorumDescription,
-    QuorumReplica, Reassignment, ResourceType, TopicPartition,
+    Admin, ClientError, ClusterMetadata, ConfigResource, Node, PartitionMetadata,
+    QuorumDescription, QuorumReplica, Reassignment, ResourceType, TopicPartition,
 };
 use ottla_console::counted;
 use ottla_types::NodeId;
@@ -89,7 +89,7 @@ impl Render for Health {
     }
 }
 
-fn shortened(names: &[String]) -> String {
+pub(super) fn shortened(names: &[String]) -> String {
     let shown = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown,
@@ -123,11 +123,7 @@ async fn look(admin: &Admin) -> Result<Picture, Failure> {
     for topic in &metadata.topics {
         let lacks = |one: &&PartitionMetadata| one.isr.len() < one.replicas.len();
         if topic.partitions.iter().any(|one| lacks(&one)) {
-            let resource = ConfigResource::new(ResourceType::Topic, topic.name.as_str());
-            let keys = ["min.insync.replicas"];
-            let configs = admin.describe_configs(&resource, Some(&keys), false).await?;
-            let min = configs.first().and_then(|config| config.value.as_deref()?.parse().ok());
-            picture.min_isr.insert(topic.name.clone(), min.unwrap_or(1));
+            picture.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
         }
         if topic.partitions.iter().any(|one| one.leader.is_none()) {
             // Older brokers do not support this request; the advice is less specific then.
@@ -138,6 +134,19 @@ async fn look(admin: &Admin) -> Result<Picture, Failure> {
     }
     picture.metadata = metadata;
     Ok(picture)
+}
+
+/// A topic's `min.insync.replicas`; 0 if it was deleted since it was listed.
+pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientError> {
+    let resource = ConfigResource::new(ResourceType::Topic, topic);
+    let configs =
+        match admin.describe_configs(&resource, Some(&["min.insync.replicas"]), false).await {
+            Err(error) if error.code() == Some(ottla_types::ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(0);
+            }
+            answer => answer?,
+        };
+    Ok(configs.first().and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1))
 }
 
 /// The findings, the most severe first.

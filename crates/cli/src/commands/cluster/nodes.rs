@@ -1,0 +1,60 @@
+//! Brokers and controllers as one list of nodes, and a connection of its own to each.
+
+use std::collections::BTreeMap;
+
+use ottla_client::{Admin, ClientError, Connection, HostPort};
+use ottla_types::NodeId;
+
+/// A broker, a controller, or both.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Member {
+    pub(super) id: NodeId,
+    pub(super) is_broker: bool,
+    pub(super) is_voter: bool,
+    pub(super) leads: bool,
+    /// A broker's address for clients, else the controller's own; quorums of old releases do not name that.
+    pub(super) address: Option<HostPort>,
+}
+
+/// All registered brokers and all voters, by id.
+pub(super) async fn members(admin: &Admin) -> Result<Vec<Member>, ClientError> {
+    let quorum = admin.describe_quorum().await?;
+    let mut all = BTreeMap::new();
+    for id in quorum.voters.iter().map(|voter| voter.id) {
+        let address = quorum.endpoints.iter().find(|(of, ..)| *of == id).map(|(.., at)| at.clone());
+        all.insert(
+            id,
+            Member {
+                id,
+                is_broker: false,
+                is_voter: true,
+                leads: quorum.leader == Some(id),
+                address,
+            },
+        );
+    }
+    for broker in admin.describe_cluster().await?.brokers {
+        let member: &mut Member = all.entry(broker.id).or_default();
+        (member.id, member.is_broker, member.address) = (broker.id, true, Some(broker.address));
+    }
+    Ok(all.into_values().collect())
+}
+
+impl Member {
+    /// As `process.roles` writes them.
+    pub(super) fn roles(&self) -> &'static str {
+        match (self.is_broker, self.is_voter) {
+            (true, true) => "broker,controller",
+            (true, false) => "broker",
+            (false, _) => "controller",
+        }
+    }
+
+    /// A new connection with the client's login. Listeners of controllers are often closed to clients.
+    pub(super) async fn connect(&self, admin: &Admin) -> Result<Connection, String> {
+        let address = self.address.clone().ok_or("the quorum does not name its address")?;
+        Connection::open(address, &admin.client().options().connection)
+            .await
+            .map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,74 @@
+//! Whether a cluster can spare a node: at all, and now.
+
+use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
+use ottla_console::counted;
+use ottla_types::Timestamp;
+
+use super::super::health::{min_isr, shortened};
+use super::super::nodes::Member;
+use crate::commands::partition::{is_healthy, reassignments};
+
+/// What stands still during a restart even if all replicas are in sync.
+pub(super) async fn downtime(
+    admin: &Admin,
+    nodes: &[Member],
+) -> Result<Option<String>, ClientError> {
+    let mut tight = Vec::new();
+    for topic in admin.client().metadata(None, false).await?.topics {
+        let needed = min_isr(admin, &topic.name).await?;
+        if topic.partitions.iter().any(|one| one.replicas.len() <= needed) {
+            tight.push(topic.name);
+        }
+    }
+    let voters = nodes.iter().filter(|node| node.is_voter).count();
+    let reasons = [
+        (voters < 3)
+            .then(|| format!("a quorum of {} cannot spare one", counted(voters, "controller"))),
+        (!tight.is_empty()).then(|| {
+            format!(
+                "these topics have no replica to spare beyond min.insync.replicas: {}",
+                shortened(&tight)
+            )
+        }),
+    ];
+    Ok(reasons.into_iter().flatten().reduce(|one, other| format!("{one}, and {other}")))
+}
+
+/// Says why no node may be restarted now. Calls of one wait share `since`, the leader's time at the first of them.
+pub(super) async fn check(admin: &Admin, since: &mut Option<Timestamp>) -> Result<(), String> {
+    let said = |error: ClientError| error.to_string();
+    check_quorum(&admin.describe_quorum().await.map_err(said)?, since)?;
+    let brokers = admin.describe_cluster().await.map_err(said)?.brokers;
+    if let Some(broker) = brokers.iter().find(|broker| broker.fenced) {
+        return Err(format!("broker {} is fenced", broker.id));
+    }
+    let moving = reassignments(admin).await.unwrap_or_default();
+    let mut behind = Vec::new();
+    for topic in admin.client().metadata(None, false).await.map_err(said)?.topics {
+        let named =
+            topic.partitions.iter().map(|one| (TopicPartition::new(&topic.name, one.index), one));
+        behind.extend(
+            named
+                .filter(|(name, one)| !is_healthy(one, moving.get(name)))
+                .map(|(name, _)| name.to_string()),
+        );
+    }
+    if behind.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("replicas of {} are not in sync", shortened(&behind)))
+    }
+}
+
+/// Every voter must have caught up since the wait began: a controller that has just stopped was caught up a moment ago too.
+fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
+    let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
+    let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
+    // The clock of a new leader may be behind.
+    let since = *since.insert(since.map_or(now, |since| since.min(now)));
+    let mut others = quorum.voters.iter().filter(|voter| Some(voter.id) != quorum.leader);
+    match others.find(|voter| voter.last_caught_up.is_none_or(|time| time < since)) {
+        Some(voter) => Err(format!("controller {} has not caught up", voter.id)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,333 @@
+//! `ottla cluster upgrade`: which release each node runs, and the feature levels that turn new abilities on.
+//!
+//! What is shown here comes from the nodes that answer. The controller decides, by the registrations of all.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use ottla_client::{Admin, Connection, FeatureUpgrade, ResourceType};
+use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
+use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use serde::Serialize;
+
+use super::nodes::{Member, members};
+use crate::exit::{Exit, Failure};
+use crate::output::{Render, Text, list, maybe};
+use crate::table::Table;
+use crate::terminal::Terminal;
+
+/// Commands of `ottla cluster upgrade`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Shows each node's release, what finalizing would turn on, and which nodes it waits for
+    Status,
+    /// Turns on the features of a release, once every node has them
+    Finalize {
+        /// Release of Kafka whose features are wanted, such as 4.1; the newest by default
+        #[arg(long, value_name = "VERSION", value_parser = release)]
+        to: Option<MetadataVersion>,
+        #[command(flatten)]
+        how: Consent,
+    },
+    /// Goes back to the features of an older release, or says what stands in the way
+    Downgrade {
+        /// Release of Kafka whose features are wanted, such as 4.1
+        #[arg(long, value_name = "VERSION", value_parser = release)]
+        to: MetadataVersion,
+        #[command(flatten)]
+        how: Consent,
+    },
+}
+
+/// Whether the change is made.
+#[derive(Debug, Args)]
+pub(crate) struct Consent {
+    /// Checks whether the command would succeed, and changes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Does not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+fn release(text: &str) -> Result<MetadataVersion, String> {
+    let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+    let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
+    found.ok_or_else(|| {
+        format!("this ottla knows the releases {} to {}", oldest.release(), newest.release())
+    })
+}
+
+type Levels = BTreeMap<String, i16>;
+
+#[derive(Default, Serialize)]
+struct NodeStatus {
+    id: u32,
+    roles: &'static str,
+    software: Option<String>,
+    /// Lowest and highest level of each feature.
+    supports: BTreeMap<String, (i16, i16)>,
+    /// Why the node could not be asked.
+    error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Change {
+    feature: &'static str,
+    from: i16,
+    to: i16,
+    effect: String,
+    /// Whether records are written in another format, which rules out the way down.
+    irreversible: bool,
+    /// Nodes that do not support the level.
+    waits_for: Vec<u32>,
+}
+
+#[derive(Serialize)]
+struct Status {
+    nodes: Vec<NodeStatus>,
+    levels: Levels,
+    changes: Vec<Change>,
+}
+
+fn shown(feature: &str, level: i16) -> String {
+    let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
+    version.map_or_else(|| level.to_string(), |version| version.to_string())
+}
+
+impl Render for Status {
+    fn text(&self, text: &mut Text) {
+        let mut table = Table::new(&["node", "roles", "software", "knows up to"]);
+        for node in &self.nodes {
+            let newest =
+                node.supports.get(METADATA_VERSION).map(|range| shown(METADATA_VERSION, range.1));
+            table.row([
+                node.id.to_string(),
+                node.roles.to_owned(),
+                maybe(node.software.as_ref()),
+                maybe(newest),
+            ]);
+        }
+        text.table(&table);
+        for (id, error) in
+            self.nodes.iter().filter_map(|node| Some((node.id, node.error.as_ref()?)))
+        {
+            text.line(format!("Node {id} could not be asked: {error}"));
+        }
+        text.gap();
+        if self.changes.is_empty() {
+            let level =
+                self.levels.get(METADATA_VERSION).map(|level| shown(METADATA_VERSION, *level));
+            return text.line(format!("Nothing to change: metadata.version is {}.", maybe(level)));
+        }
+        let mut table = Table::new(&["feature", "now", "then", "waits for", "reversible", "for"]);
+        for Change { feature, from, to, effect, irreversible, waits_for } in &self.changes {
+            let back = if *irreversible { "no" } else { "yes" };
+            table.row([
+                (*feature).to_owned(),
+                shown(feature, *from),
+                shown(feature, *to),
+                list(waits_for),
+                back.to_owned(),
+                effect.clone(),
+            ]);
+        }
+        text.table(&table);
+    }
+}
+
+pub(super) async fn run(
+    command: UpgradeCommand,
+    admin: &Admin,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let (to, direction, consent) = match command {
+        UpgradeCommand::Status => (None, FeatureUpgrade::Upgrade, None),
+        UpgradeCommand::Finalize { to, how } => (to, FeatureUpgrade::Upgrade, Some(how)),
+        UpgradeCommand::Downgrade { to, how } => {
+            (Some(to), FeatureUpgrade::SafeDowngrade, Some(how))
+        }
+    };
+    let features = admin.describe_features().await?.into_iter();
+    let levels = features.filter_map(|one| Some((one.name, one.finalized?))).collect();
+    let mut nodes = Vec::new();
+    for member in members(admin).await? {
+        nodes.push(ask(admin, &member).await);
+    }
+    let mut changes = changes(&levels, &nodes, to.unwrap_or(MetadataVersion::LATEST));
+    changes.retain(|change| (change.from < change.to) == (direction == FeatureUpgrade::Upgrade));
+    let status = Status { nodes, levels, changes };
+    terminal.print(&status)?;
+    let Some(consent) = consent.filter(|_| !status.changes.is_empty()) else { return Ok(()) };
+    status.changes.iter().try_for_each(Change::check)?;
+    if status.changes.iter().any(|change| change.feature == Feature::Group.name() && change.to == 0)
+    {
+        check_groups(admin).await?;
+    }
+    let wanted: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
+    admin.update_features(&wanted, direction, true).await?;
+    if consent.dry_run {
+        terminal.say("The controller would accept this. Nothing was changed.");
+        return Ok(());
+    }
+    terminal.confirm(consent.yes, "Change these feature levels?")?;
+    admin.update_features(&wanted, direction, false).await?;
+    terminal.say("The feature levels are changed.");
+    Ok(())
+}
+
+async fn ask(admin: &Admin, member: &Member) -> NodeStatus {
+    let mut status = NodeStatus { id: member.id.0, roles: member.roles(), ..NodeStatus::default() };
+    match member.connect(admin).await {
+        Ok(connection) => {
+            let features = connection.offered().supported_features.iter();
+            status.supports = features
+                .map(|one| (one.name.to_string(), (one.min_version, one.max_version)))
+                .collect();
+            status.software = software(&connection, member).await;
+        }
+        Err(error) => status.error = Some(error),
+    }
+    status
+}
+
+/// `None` if the client may not read the node's configs. Kafka's protocol has no other place for a broker's version.
+async fn software(connection: &Connection, member: &Member) -> Option<String> {
+    let resources = vec![DescribeConfigsResource {
+        resource_type: ResourceType::Broker.code(),
+        resource_name: member.id.to_string().into(),
+        configuration_keys: Some(vec!["ottla.version".into(), "ottla.durability".into()]),
+    }];
+    let answer =
+        connection.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?;
+    let configs = &answer.results.first().filter(|result| result.error_code == 0)?.configs;
+    // Kafka hides the values of keys that it does not know.
+    let value =
+        |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
+    // The first release does not tell its version.
+    let version = value("ottla.version").or_else(|| value("ottla.durability").map(|_| "0.1.0"));
+    Some(version.map_or_else(|| "Apache Kafka".to_owned(), |version| format!("Ottla {version}")))
+}
+
+/// What differs from the levels that a new cluster of this release gets.
+fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> Vec<Change> {
+    let change = |feature, to, effect: String, irreversible| {
+        let lacks = |node: &&NodeStatus| {
+            let (min, max) = node.supports.get(feature).copied().unwrap_or_default();
+            node.error.is_none() && !(min..=max).contains(&to)
+        };
+        let waits_for = nodes.iter().filter(lacks).map(|node| node.id).collect();
+        Change {
+            feature,
+            from: levels.get(feature).copied().unwrap_or(0),
+            to,
+            effect,
+            irreversible,
+            waits_for,
+        }
+    };
+    let now = levels
+        .get(METADATA_VERSION)
+        .copied()
+        .and_then(MetadataVersion::from_level)
+        .unwrap_or(release);
+    let mut all = vec![change(
+        METADATA_VERSION,
+        release.level(),
+        abilities(now, release),
+        now.formats_differ(release),
+    )];
+    for feature in Feature::ALL {
+        let effect = match feature {
+            // It needs other settings on every node, so it is a step of its own (docs/quorum.md).
+            Feature::Kraft => continue,
+            Feature::Transaction => "transactions that cannot hang (KIP-890)",
+            Feature::Group => "group.protocol=consumer (KIP-848)",
+            Feature::EligibleLeaderReplicas => "safe leaders after unclean stops (KIP-966)",
+            Feature::Share => "share groups, on Kafka's brokers only",
+            Feature::Streams => "streams groups, on Kafka's brokers only",
+        };
+        all.push(change(feature.name(), feature.default_level(release), effect.to_owned(), false));
+    }
+    all.retain(|change| change.from != change.to);
+    all
+}
+
+/// What the metadata can hold at one of two versions only.
+fn abilities(one: MetadataVersion, other: MetadataVersion) -> String {
+    let differs = |has: fn(MetadataVersion) -> bool, name| (has(one) != has(other)).then_some(name);
+    let names = [
+        differs(MetadataVersion::scram, "SCRAM users"),
+        differs(MetadataVersion::delegation_tokens, "delegation tokens"),
+        differs(MetadataVersion::controller_registration, "registered controllers"),
+        differs(MetadataVersion::directories, "several log directories"),
+        differs(MetadataVersion::eligible_leader_replicas, "eligible leaders"),
+        differs(MetadataVersion::cordoned_directories, "cordoned directories"),
+    ];
+    let names: Vec<_> = names.into_iter().flatten().collect();
+    if names.is_empty() { "newer requests among nodes".to_owned() } else { names.join(", ") }
+}
+
+impl Change {
+    fn check(&self) -> Result<(), Failure> {
+        let (feature, to) = (self.feature, shown(self.feature, self.to));
+        if let Some(now) = MetadataVersion::from_level(self.from)
+            .filter(|_| self.irreversible && self.to < self.from)
+        {
+            let lowest = MetadataVersion::supported()
+                .find(|older| !older.formats_differ(now))
+                .unwrap_or(now);
+            let text = format!(
+                "{feature} cannot go back to {to}: since {lowest} the metadata has records in a newer format"
+            );
+            return Err(Failure::new(Exit::Conflict, text).with_hint(format!(
+                "The lowest possible level is {lowest}. `ottla cluster features --downgrade` turns single features off."
+            )));
+        }
+        if self.waits_for.is_empty() {
+            return Ok(());
+        }
+        let text = format!("{feature} {to} is not supported by node {}", list(&self.waits_for));
+        Err(Failure::new(Exit::Conflict, text).with_hint(
+            "Upgrade every node first (`ottla cluster roll`), or name another release with --to.",
+        ))
+    }
+}
+
+/// The controller would turn the protocol off under its members.
+async fn check_groups(admin: &Admin) -> Result<(), Failure> {
+    let groups = admin.list_groups().await?.into_iter();
+    let using = groups
+        .filter(|group| group.kind.eq_ignore_ascii_case("consumer") && group.state != "Empty");
+    let using: Vec<_> = using.map(|group| group.id).collect();
+    if using.is_empty() {
+        return Ok(());
+    }
+    let text = format!("group.version 0 would stop the members of these groups: {}", list(&using));
+    Err(Failure::new(Exit::Conflict, text)
+        .with_hint("Start them with group.protocol=classic first."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_waits_for_the_nodes_that_lack_it() {
+        let node = |id, newest| NodeStatus {
+            id,
+            supports: [(METADATA_VERSION.to_owned(), (7, newest))].into(),
+            ..Default::default()
+        };
+        let levels = [(METADATA_VERSION.to_owned(), 25)].into();
+        let first =
+            |to| changes(&levels, &[node(1, 30), node(2, 27)], release(to).unwrap()).remove(0);
+        assert!(first("4.1").check().is_ok() && !first("4.1").irreversible);
+        assert!(first("4.3").irreversible);
+        assert_eq!(
+            first("4.3").check().unwrap_err().message,
+            "metadata.version 4.3-IV0 is not supported by node 2"
+        );
+        assert!(first("3.9").check().unwrap_err().message.contains("since 4.0-IV1 the metadata"));
+    }
+}
