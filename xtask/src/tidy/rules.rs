@@ -128,7 +128,8 @@ fn test_manners(source: &Source, complaints: &mut Vec<Complaint>) {
         ("thread::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
         ("time::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
     ];
-    let whole_file = source.is_test_file();
+    // A benchmark sleeps to keep its pace, not to wait for a result.
+    let whole_file = source.is_test_file() && !source.path.contains("/benches/");
     let code: String = source.code.iter().collect();
     for (at, line) in code.lines().enumerate() {
         if !whole_file && !source.test.get(at).copied().unwrap_or(false) {
