@@ -50,7 +50,11 @@ pub struct Ran {
 impl Java {
     /// Finds Java and the jars; the error says what is missing.
     pub fn find() -> Result<Self> {
-        let libs = peers_folder().join("java/libs");
+        Self::with_jars(peers_folder().join("java/libs"))
+    }
+
+    /// As [`Self::find`], with the jars of this folder.
+    pub(crate) fn with_jars(libs: PathBuf) -> Result<Self> {
         let jars = std::fs::read_dir(&libs).map_or(0, Iterator::count);
         if jars == 0 {
             bail!("no jars in {}", libs.display());

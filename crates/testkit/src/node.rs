@@ -84,6 +84,8 @@ impl NodeOptions {
 #[derive(Debug)]
 pub struct Node {
     kind: Kind,
+    /// See [`Self::use_program`].
+    program: Option<PathBuf>,
     process: Option<Process>,
     properties: BTreeMap<String, String>,
     options: NodeOptions,
@@ -187,6 +189,7 @@ impl Node {
         }
         let node = Self {
             kind: Kind::Ottla,
+            program: None,
             process: None,
             properties,
             options,
@@ -216,12 +219,12 @@ impl Node {
         let standalone = !is_broker && !self.properties.contains_key("controller.quorum.voters");
         let mut command = match kind {
             Kind::Ottla => {
-                let mut command = Command::new(ottla_binary()?);
+                let mut command = Command::new(self.binary()?);
                 command.args(["storage", "format", "--cluster-id", CLUSTER_ID, "--config", file]);
                 command
             }
             Kind::Kafka => {
-                let mut command = Java::find()?.command(&[], "kafka.tools.StorageTool");
+                let mut command = self.java()?.command(&[], "kafka.tools.StorageTool");
                 command.args(["format", "--cluster-id", CLUSTER_ID, "--config", file]);
                 command
             }
@@ -258,6 +261,19 @@ impl Node {
         }
         self.process = Some(process);
         Ok(begun.elapsed())
+    }
+
+    /// From now on the node is another release: a binary of Ottla, or a folder of Kafka's jars. `None` is the usual one.
+    pub fn use_program(&mut self, program: Option<PathBuf>) {
+        self.program = program;
+    }
+
+    fn binary(&self) -> Result<PathBuf> {
+        self.program.clone().map_or_else(ottla_binary, Ok)
+    }
+
+    fn java(&self) -> Result<Java> {
+        self.program.clone().map_or_else(Java::find, Java::with_jars)
     }
 
     /// Starts the same program again.
@@ -366,12 +382,12 @@ impl Node {
     fn command(&self, kind: Kind) -> Result<Command> {
         let mut command = match kind {
             Kind::Ottla => {
-                let mut command = Command::new(ottla_binary()?);
+                let mut command = Command::new(self.binary()?);
                 command.arg("server").arg(self.properties_file());
                 command
             }
             Kind::Kafka => {
-                let java = Java::find()?;
+                let java = self.java()?;
                 let mut command = Command::new("java");
                 if self.options.jvm.is_empty() {
                     command.args(SMALL_BROKER).args(java.sharing(SharedClasses::Broker));

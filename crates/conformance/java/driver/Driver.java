@@ -37,6 +37,7 @@ public final class Driver {
         new Streams(bootstrap).register(commands);
         new Members(bootstrap).register(commands);
         new Load(bootstrap).register(commands);
+        new Steady(bootstrap).register(commands);
         new AdminCalls(bootstrap).register(commands);
         commands.put("tool", Driver::tool);
     }

@@ -62,6 +62,9 @@ final class Load {
         private volatile boolean stopping;
         private volatile long sent;
         private volatile long lastAcknowledgedAt;
+        private final Map<Integer, Long> lastOfPartition = new HashMap<>();
+        /** Longest time between two acknowledgements of one partition. */
+        private volatile long longestGapMs;
 
         Sender(JsonNode arguments, Map<String, Object> config) {
             producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
@@ -91,6 +94,8 @@ final class Load {
                 if (error == null) {
                     acknowledged.put(partition + " " + value, metadata.offset());
                     lastAcknowledgedAt = System.currentTimeMillis();
+                    Long before = lastOfPartition.put(partition, lastAcknowledgedAt);
+                    longestGapMs = Math.max(longestGapMs, before == null ? 0 : lastAcknowledgedAt - before);
                 } else {
                     failures.merge(error.getClass().getSimpleName(), 1L, Long::sum);
                 }
@@ -100,6 +105,7 @@ final class Load {
         JsonNode state() {
             ObjectNode state = Driver.JSON.createObjectNode()
                     .put("sent", sent)
+                    .put("longest_gap_ms", longestGapMs)
                     .put("acknowledged", acknowledged.size())
                     .put("last_acknowledged_at", lastAcknowledgedAt);
             ObjectNode reasons = state.putObject("failures");

@@ -47,7 +47,10 @@ final class Streams {
         config.putAll(Driver.config(bootstrap, arguments));
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
         running = new KafkaStreams(topology.build(), config);
-        running.setUncaughtExceptionHandler(error -> StreamThreadExceptionResponse.REPLACE_THREAD);
+        running.setUncaughtExceptionHandler(error -> {
+            Steady.ERRORS.add("Streams: " + error + ", caused by " + error.getCause());
+            return StreamThreadExceptionResponse.REPLACE_THREAD;
+        });
         running.start();
         return Driver.JSON.createObjectNode();
     }

@@ -1,0 +1,152 @@
+//! Versions of our own formats: each has a golden directory and a row in its table, and newer ones are refused unharmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::RawClient;
+use ottla_record::{Batches, crc32c};
+use ottla_testkit::{Kind, Node, NodeOptions, ottla_at, ottla_binary, run_bounded, wait_until};
+
+use super::golden::{archives, unpack};
+use super::nodes::LIMIT;
+
+/// Each format's name, its magic, and the length of the version behind that.
+const FORMATS: [(&str, &[u8], usize); 3] = [
+    ("ottla-quorum.state", b"ottlaqst", 4),
+    ("ottla-quorum.wal", b"ottlawal", 4),
+    ("ottla-journal", b"OTLJ", 2),
+];
+
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths
+        .flat_map(|path| {
+            std::fs::read(&path)
+                .map_or_else(|_| files(&path), |bytes| [(path.clone(), bytes)].into())
+        })
+        .collect()
+}
+
+fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
+    let files = files(&node.data());
+    let found = files.values().flat_map(|bytes| {
+        FORMATS.map(|(name, magic, len)| {
+            let digits = bytes.strip_prefix(magic)?.get(..len)?;
+            Some((name, digits.iter().fold(0, |number, digit| number << 8 | u32::from(*digit))))
+        })
+    });
+    found.flatten().collect()
+}
+
+/// So a version cannot rise without a new golden directory, while the old ones must go on opening.
+#[test]
+fn every_version_that_is_written_is_recorded() -> Result<()> {
+    let mut recorded = BTreeSet::new();
+    for archive in archives()? {
+        recorded.extend(unpack(&archive)?.all.iter().flat_map(versions));
+    }
+    let node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "16"], "")?;
+    let keyed: String = (0..200).map(|key| format!("{key}:v\n")).collect();
+    wait_until("partitions that share a sync", LIMIT, || {
+        ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &keyed).is_ok()
+            && versions(&node).len() == FORMATS.len()
+    })?;
+    let page = include_str!("../../../../../docs/formats/versions.md");
+    for written @ (name, version) in versions(&node) {
+        ensure!(
+            recorded.contains(&written),
+            "no release has {name} {version}: see docs/formats/versions.md"
+        );
+        ensure!(
+            page.contains(&format!("| `{name}` | {version} |")),
+            "{name} {version} is not in docs/formats/versions.md"
+        );
+    }
+    Ok(())
+}
+
+/// Changes a file of a stopped node, which must then refuse to start with this line and leave all as it is.
+fn check_refusal(
+    file: &str,
+    said: &str,
+    change: impl Fn(&mut Vec<u8>) -> Result<()>,
+) -> Result<()> {
+    let mut node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    node.stop()?;
+    let path = node.data().join(file);
+    let mut bytes = std::fs::read(&path)?;
+    change(&mut bytes)?;
+    std::fs::write(&path, bytes)?;
+    let before = files(&node.data());
+    let ran = run_bounded(
+        Command::new(ottla_binary()?).arg("server").arg(node.properties_file()),
+        "",
+        LIMIT,
+    )?;
+    ensure!(ran.code == Some(1) && ran.stderr.contains(said), "{ran:?}");
+    let after = files(&node.data());
+    let changed: Vec<_> = before
+        .keys()
+        .chain(after.keys())
+        .filter(|path| before.get(*path) != after.get(*path))
+        .collect();
+    ensure!(changed.is_empty(), "{changed:?}");
+    Ok(())
+}
+
+#[test]
+fn files_of_a_newer_release_are_refused() -> Result<()> {
+    for (file, header) in [("ottla-quorum.state", usize::MAX), ("ottla-quorum.wal", 24)] {
+        check_refusal(
+            file,
+            &format!("{file} has version 99, and this release reads up to"),
+            |bytes| {
+                let at = header.min(bytes.len()) - 4;
+                bytes[11] = 99;
+                let crc = crc32c(&bytes[..at]);
+                bytes[at..at + 4].copy_from_slice(&crc.to_be_bytes());
+                Ok(())
+            },
+        )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_that_is_too_old_or_too_new_says_so() -> Result<()> {
+    for (feature, level, age) in [
+        ("metadata.version", 99, "old"),
+        ("metadata.version", 6, "new"),
+        ("later.version", 1, "old"),
+    ] {
+        let said = format!(
+            "error: this release is too {age} for the cluster: {feature} is at level {level},"
+        );
+        check_refusal("__cluster_metadata-0/00000000000000000000.log", &said, |log| {
+            let last = Batches::new(log.clone().into()).last().context("no batch")??;
+            // A FeatureLevelRecord; offset and epoch of a batch are outside its checksum.
+            let record =
+                [&[1, 12, 0, u8::try_from(feature.len() + 1)?], feature.as_bytes(), &[0, level, 0]]
+                    .concat();
+            let mut batch = ottla_conformance::load::batch(&record, 1)?.to_vec();
+            batch[..8].copy_from_slice(&last.header().next_offset().0.to_be_bytes());
+            batch[12..16].copy_from_slice(&last.bytes()[12..16]);
+            log.extend(batch);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn messages_of_a_newer_controller_are_refused() -> Result<()> {
+    let node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    // Length, API 20000, version 2, correlation id, an empty client id.
+    RawClient::connect(node.controller())?
+        .blurt(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], LIMIT);
+    let said = "a controller sends messages of version 2, and this release reads up to 1";
+    wait_until(said, LIMIT, || node.tail().contains(said)).with_context(|| node.tail())
+}

@@ -1,0 +1,156 @@
+//! The directories of three nodes as releases have left them, stopped and killed, in `released/`. Today's binary must show of
+//! them what the release showed. `cargo xtask upgrade --record` adds those of a release.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use ottla_testkit::{Folder, Kind, Node, NodeOptions, ottla_at, wait_until};
+use serde_json::json;
+
+use super::nodes::{LIMIT, Nodes, Program, TODAY};
+use super::workload::{OUTPUTS, Workload, committed};
+use crate::promises::{recording, released};
+
+/// Nothing expires, however old the directories are.
+fn options() -> NodeOptions {
+    let never = i32::MAX.to_string();
+    super::nodes::options()
+        .with("log.retention.ms", "-1")
+        .with("offsets.retention.minutes", &never)
+        .with("transaction.remove.expired.transaction.cleanup.interval.ms", &never)
+        .with("log.index.size.max.bytes", "4096")
+        .with("broker.session.timeout.ms", "5000")
+        .with("broker.heartbeat.interval.ms", "500")
+}
+
+#[test]
+fn directories_of_every_release_open_whole() -> Result<()> {
+    if let Some((binary, folder)) = recording() {
+        return record(binary, &folder);
+    }
+    for archive in archives()? {
+        check(&archive).with_context(|| archive.display().to_string())?;
+    }
+    Ok(())
+}
+
+pub(super) fn archives() -> Result<Vec<PathBuf>> {
+    Ok(released()?
+        .iter()
+        .flat_map(|folder| ["stopped.tar.gz", "killed.tar.gz"].map(|name| folder.join(name)))
+        .collect())
+}
+
+/// Nodes with the directories of an archive. All have other ports than the metadata knows, as after a move to new machines.
+pub(super) fn unpack(archive: &Path) -> Result<Nodes> {
+    let nodes = Nodes::prepare(0, &options())?;
+    ensure!(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(nodes.folder.path())
+            .status()?
+            .success()
+    );
+    for (id, node) in (1..).zip(&nodes.all) {
+        std::fs::rename(nodes.folder.path().join(format!("node-{id}")), node.data())?;
+    }
+    Ok(nodes)
+}
+
+fn check(archive: &Path) -> Result<()> {
+    let mut nodes = unpack(archive)?;
+    nodes.start(&TODAY)?;
+    let expected = std::fs::read_to_string(archive.with_file_name("contents.txt"))?;
+    let mut found = String::new();
+    // New leaders show records once their followers have fetched.
+    let _ = wait_until("all contents", LIMIT, || {
+        found = contents(&nodes).unwrap_or_else(|error| format!("{error:#}"));
+        found == expected
+    });
+    assert_eq!(found, expected, "{}", nodes.tails());
+    // Only a coordinator that knows the open transaction can end it, which lets readers pass.
+    nodes.ottla("txn fence mixed --yes")?;
+    ottla_at(&nodes.brokers(), &["produce", "mixed"], "later\n")?;
+    wait_until("the end of the open transaction", LIMIT, || {
+        committed(&nodes, "mixed", "%v").is_ok_and(|values| values == ["commit", "later"])
+    })
+}
+
+/// What clients can see, without what changes by a restart.
+fn contents(nodes: &Nodes) -> Result<String> {
+    let mut lines = Vec::new();
+    for topic in OUTPUTS.into_iter().chain(["numbers", "count-counts-changelog"]) {
+        let records = committed(
+            nodes,
+            topic,
+            if topic.ends_with("changelog") { "%p,%o,%T,%k" } else { "%p,%o,%T,%k,%v" },
+        )?;
+        let crc = ottla_record::crc32c(records.join("\n").as_bytes());
+        let described = nodes.json(&format!("topic describe {topic}"))?;
+        lines.push(format!(
+            "topic {topic} {}: {} committed records, CRC {crc:08x}",
+            described[0]["id"],
+            records.len()
+        ));
+        lines.push(format!("topic {topic} configs {}", described[0]["configs"]));
+    }
+    // Its last transaction is open, and a committed read to the end would wait for it.
+    for how in ["--exit-at-end", "--read-committed --count 1"] {
+        let records =
+            nodes.ottla(&format!("consume mixed --from-beginning {how} --format %o=%v;"))?;
+        lines.push(format!("topic mixed {how}: {}", records.replace('\n', "")));
+    }
+    for group in ["classic", "consumer", "count"] {
+        let described = nodes.json(&format!("group describe {group}"))?;
+        for one in described[0]["offsets"].as_array().context("offsets")? {
+            lines.push(format!(
+                "group {group} {} {} at {}",
+                one["topic"], one["partition"], one["committed"]
+            ));
+        }
+    }
+    for one in nodes.json("txn list")?.as_array().context("transactions")? {
+        lines.push(format!("transactional id {} of producer {}", one["id"], one["producer_id"]));
+    }
+    ensure!(!lines.concat().contains("null"), "{lines:#?}");
+    Ok(lines.join("\n") + "\n")
+}
+
+fn record(binary: PathBuf, to: &Path) -> Result<()> {
+    let (mut nodes, release) = (Nodes::prepare(0, &options())?, Program(Kind::Ottla, Some(binary)));
+    nodes.start(&release)?;
+    let mut workload = Workload::start(&nodes, 30)?;
+    nodes.roll(&release, &[])?;
+    nodes.ottla("topic create mixed")?;
+    let config = json!({"transactional.id": "mixed", "transaction.timeout.ms": 900_000});
+    let mut step = |step, value| {
+        workload.0.call(&json!({"do": "producer", "name": "mixed", "topic": "mixed", "config": config, "step": step, "value": value}))
+    };
+    step("init", "")?;
+    for end in ["abort", "commit", "send"] {
+        ["begin", "send", end].into_iter().try_for_each(|name| step(name, end).map(drop))?;
+    }
+    workload.finish(&nodes)?;
+    drop(workload);
+    std::fs::write(to.join("contents.txt"), contents(&nodes)?)?;
+    nodes.each(Node::kill9)?;
+    pack(&nodes, &to.join("killed.tar.gz"))?;
+    nodes.start(&release)?;
+    nodes.each(|node| node.stop().map(drop))?;
+    pack(&nodes, &to.join("stopped.tar.gz"))
+}
+
+fn pack(nodes: &Nodes, archive: &Path) -> Result<()> {
+    let links = Folder::new("golden")?;
+    for (id, node) in (1..).zip(&nodes.all) {
+        std::os::unix::fs::symlink(node.data(), links.path().join(format!("node-{id}")))?;
+    }
+    let mut tar = Command::new("tar");
+    tar.args(["--dereference", "--sparse", "--sort=name", "--numeric-owner", "-czf"])
+        .arg(archive)
+        .arg(".");
+    ensure!(tar.current_dir(links.path()).status()?.success());
+    Ok(())
+}

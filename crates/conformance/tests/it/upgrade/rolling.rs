@@ -1,0 +1,69 @@
+//! Rolling upgrades under load. Alone, each test rolls today's binary once. `cargo xtask upgrade` names another program
+//! and the number of rounds there and back, and then the gaps between writes have a limit too.
+#![allow(clippy::print_stderr, reason = "a long run shows its rounds")]
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::ensure_java;
+use ottla_testkit::Kind;
+
+use super::nodes::{Nodes, Program, TODAY, options};
+use super::workload::Workload;
+
+const GAP_MAX_MS: u64 = 3_000;
+
+fn former(kind: Kind) -> Program {
+    Program(kind, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))
+}
+
+#[test]
+fn ottla_combined() -> Result<()> {
+    ensure_java!();
+    check(Nodes::prepare(0, &options())?, &former(Kind::Ottla))
+}
+
+#[test]
+fn ottla_apart() -> Result<()> {
+    ensure_java!();
+    check(Nodes::prepare(3, &options())?, &former(Kind::Ottla))
+}
+
+/// Kafka's controller stays, because its quorum and ours do not mix.
+#[test]
+fn kafka_brokers() -> Result<()> {
+    ensure_java!();
+    check(Nodes::prepare(1, &options())?, &former(Kind::Kafka))
+}
+
+fn check(mut nodes: Nodes, former: &Program) -> Result<()> {
+    let rounds: Option<usize> =
+        std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|text| text.parse()).transpose()?;
+    let rolls = rounds.map_or(1, |rounds| 2 * rounds);
+    let of_kafka = former.0 == Kind::Kafka;
+    nodes.start(former)?;
+    let mut workload = Workload::start(&nodes, 200)?;
+    for (roll, to) in (1..=rolls).zip([&TODAY, former].into_iter().cycle()) {
+        if of_kafka {
+            nodes.mark_done(1)?;
+        }
+        let order = nodes.roll(to, if of_kafka { &["--allow-downtime"] } else { &[] })?;
+        assert_eq!(order.len(), nodes.all.len() - usize::from(of_kafka));
+        workload.wait_for_progress(&nodes).with_context(|| nodes.tails())?;
+        let status = nodes.json("cluster upgrade status")?;
+        let software = &status["nodes"][nodes.all.len() - 1]["software"];
+        assert_eq!(software == "Apache Kafka", to.0 == Kind::Kafka, "{status}");
+        eprintln!(
+            "roll {roll} of {rolls} to {software}, nodes {order:?}: longest gap {} ms",
+            workload.state()?["longest_gap_ms"]
+        );
+    }
+    let state = workload.finish(&nodes)?;
+    eprintln!("{state}");
+    // Before 4.3 (KIP-1251), Kafka refuses offsets of a member whose epoch it has just raised.
+    ensure!(state["others"]["aborted"] == 0 || of_kafka && former.1.is_some(), "{state}");
+    let gap = state["longest_gap_ms"].as_u64().context("gap")?;
+    ensure!(
+        rounds.is_none() || of_kafka || gap <= GAP_MAX_MS,
+        "a partition took no write for {gap} ms"
+    );
+    Ok(())
+}

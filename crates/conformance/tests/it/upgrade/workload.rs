@@ -1,0 +1,106 @@
+//! Java's clients with their default timeouts: an idempotent producer of numbers, a transactional copy in a group of each
+//! protocol, a count by Kafka Streams, and admin calls.
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::Driver;
+use ottla_testkit::wait_until;
+use serde_json::{Value, json};
+
+use super::nodes::{LIMIT, Nodes};
+
+/// Each must get every number once, as a key with the value 1.
+pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
+
+pub(super) struct Workload(pub(super) Driver);
+
+impl Workload {
+    /// Returns when all clients are at work.
+    pub(super) fn start(nodes: &Nodes, per_second: u32) -> Result<Self> {
+        for topic in OUTPUTS.into_iter().chain(["numbers"]) {
+            nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
+        }
+        let mut driver = Driver::start(&nodes.brokers())?;
+        let streams = json!({"application.id": "count", "state.dir": nodes.folder.path().join("state"), "commit.interval.ms": 500});
+        for command in [
+            json!({"do": "steady.copy", "from": "numbers", "protocol": "classic"}),
+            json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}),
+            json!({"do": "countWords", "from": "numbers", "to": "counts", "config": streams}),
+            json!({"do": "steady.admin", "topic": "numbers"}),
+            json!({"do": "load.start", "load": "numbers", "topic": "numbers", "partitions": 3, "per_second": per_second, "size": 8}),
+        ] {
+            driver.call(&command)?;
+        }
+        let mut workload = Self(driver);
+        workload.wait_for_progress(nodes)?;
+        Ok(workload)
+    }
+
+    /// The producer's counts and its longest gap; fails if a client has met an error.
+    pub(super) fn state(&mut self) -> Result<Value> {
+        let mut state = self.0.call(&json!({"do": "load.state", "load": "numbers"}))?;
+        state["others"] = self.0.call(&json!({"do": "steady.state"}))?;
+        ensure!(
+            state["failures"] == json!({}) && state["others"]["errors"] == json!([]),
+            "{state}"
+        );
+        Ok(state)
+    }
+
+    /// Waits until every group has committed all that was sent so far.
+    pub(super) fn wait_for_progress(&mut self, nodes: &Nodes) -> Result<()> {
+        let sent = self.state()?["sent"].as_u64().context("sent")?.max(1);
+        for group in ["classic", "consumer", "count"] {
+            let committed = || {
+                let described = nodes.json(&format!("group describe {group}")).unwrap_or_default();
+                let all = described[0]["offsets"].as_array().into_iter().flatten();
+                all.filter(|one| one["topic"] == "numbers")
+                    .filter_map(|one| one["committed"].as_u64())
+                    .sum::<u64>()
+            };
+            wait_until(group, LIMIT, || self.state().is_err() || sent <= committed())
+                .with_context(|| nodes.tails())?;
+        }
+        self.state().map(drop)
+    }
+
+    /// Stops all clients, and checks that each number has arrived once everywhere.
+    pub(super) fn finish(&mut self, nodes: &Nodes) -> Result<Value> {
+        let sent = self.0.call(&json!({"do": "load.stop", "load": "numbers"}))?["sent"]
+            .as_u64()
+            .context("sent")?;
+        self.wait_for_progress(nodes)?;
+        let found = self.0.call(&json!({"do": "load.verify", "load": "numbers"}))?;
+        assert_eq!(
+            found,
+            json!({"acknowledged": sent, "found": sent, "lost": 0, "duplicated": 0, "reordered": 0, "misplaced": 0})
+        );
+        let mut expected: Vec<_> = (0..sent).map(|number| format!("{number}=1")).collect();
+        expected.sort();
+        for topic in OUTPUTS {
+            let mut read = Vec::new();
+            wait_until(topic, LIMIT, || {
+                read = committed(nodes, topic, "%k=%v").unwrap_or_default();
+                expected.len() <= read.len()
+            })?;
+            ensure!(
+                read == expected,
+                "{topic} has {} records, and not each of {sent} numbers once",
+                read.len()
+            );
+        }
+        self.0.call(&json!({"do": "closeStreams"}))?;
+        let others = self.0.call(&json!({"do": "steady.stop"}))?;
+        ensure!(others["admin_rounds"] != 0, "{others}");
+        self.state()
+    }
+}
+
+/// The committed records of a topic in this format, sorted.
+pub(super) fn committed(nodes: &Nodes, topic: &str, format: &str) -> Result<Vec<String>> {
+    let text = nodes.ottla(&format!(
+        "consume {topic} --from-beginning --exit-at-end --read-committed --format {format}\\n"
+    ))?;
+    let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+    lines.sort();
+    Ok(lines)
+}
