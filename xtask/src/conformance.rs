@@ -56,7 +56,7 @@ pub(crate) fn cluster() -> (&'static str, String) {
 /// Runs the chosen conformance tests.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(name) = &arguments.peer {
-        require(name)?;
+        peers::require(&workspace::load()?, name)?;
     }
     let prepared = Prepared::new(&["conformance"])?;
     let mut summary = Summary::default();
@@ -86,15 +86,6 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
         prepared.run(&mut summary, &environment, "damaged", |p| p.name.ends_with(" generated"));
     }
     prepared.verdict(&summary)
-}
-
-fn require(name: &str) -> Result<()> {
-    let found = peers::prepare_all(&workspace::load()?);
-    match found.iter().find(|(p, _)| p.name == name) {
-        Some((_, Status::Ready)) => Ok(()),
-        Some(_) => bail!("{name} cannot be had\n{}", peers::table(&found)),
-        None => bail!("no peer is called `{name}`"),
-    }
 }
 
 fn environment(arguments: &Arguments) -> Environment {

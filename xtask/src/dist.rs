@@ -1,57 +1,205 @@
-//! `cargo xtask dist`: the stripped release binary, static where the target allows.
+//! `cargo xtask dist`: what people download. For each processor an archive, a Debian package and a container image, and
+//! one Helm chart. Their files are in `packaging/`; docs/decisions/old-glibc.md says how the binary is linked.
 
-use anyhow::{Context, Result};
+mod debian;
+mod image;
+mod tree;
 
-use crate::{process, workspace};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-const MUSL: &str = "x86_64-unknown-linux-musl";
-const GNU: &str = "x86_64-unknown-linux-gnu";
+use anyhow::{Context, Result, ensure};
 
-/// Builds with profile `dist` into target/dist and prints the result.
-pub(crate) fn run() -> Result<()> {
-    let workspace = workspace::load()?;
-    let target = if has_musl()? { MUSL } else { GNU };
-    let mut command = process::cargo(
-        &workspace.root,
-        &["build", "--profile", "dist", "--package", "ottla-server", "--target", target],
-    );
-    // The GNU target links statically with this flag too; the binary can still resolve host names.
-    command.env("RUSTFLAGS", "-C target-feature=+crt-static");
-    process::run(&mut command)?;
-    let built = workspace.target.join(target).join("dist/ottla");
-    let place = workspace.target.join("dist/ottla");
-    std::fs::create_dir_all(workspace.target.join("dist"))?;
-    std::fs::copy(&built, &place).with_context(|| format!("cannot copy {}", built.display()))?;
-    let bytes = std::fs::metadata(&place)?.len();
-    let kind = if is_static(&std::fs::read(&place)?) { "static" } else { "dynamic" };
-    println!(
-        "{} ({}.{} MiB, {kind}, {target})",
-        place.display(),
-        bytes >> 20,
-        ((bytes >> 10) % 1024) * 10 / 1024
-    );
-    Ok(())
+use self::tree::{Tree, sha256};
+use crate::workspace::{self, Workspace};
+use crate::{peers, process};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The oldest that Rust supports: of 2012, as in RHEL 7.
+const GLIBC: &str = "2.17";
+const BINARY_MAX: u64 = 20 << 20;
+
+/// For what, and where to.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Also for this processor, beside this machine's; it needs its `rustup target add`.
+    #[arg(long, value_enum)]
+    also: Option<Processor>,
+    /// Pack this binary instead of building one; may be given for each processor.
+    #[arg(long, value_name = "FILE")]
+    binary: Vec<PathBuf>,
+    /// Folder for the packages; `packages` in the target folder by default.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 }
 
-fn has_musl() -> Result<bool> {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let sysroot = process::output(std::process::Command::new(rustc).args(["--print", "sysroot"]))?;
-    Ok(std::path::Path::new(sysroot.trim()).join("lib/rustlib").join(MUSL).is_dir())
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Processor {
+    Amd64,
+    Arm64,
 }
 
-/// A static executable names no interpreter.
-fn is_static(elf: &[u8]) -> bool {
-    let interpreter = b"/lib64/ld-linux";
-    !elf.windows(interpreter.len()).take(1 << 16).any(|w| w == interpreter)
-}
+impl Processor {
+    const OWN: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_interpreter_makes_it_dynamic() {
-        assert!(!is_static(b"\x7fELF....../lib64/ld-linux-x86-64.so.2"));
-        assert!(is_static(b"\x7fELF......"));
+    /// Its names for Debian and OCI, and for Rust.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Amd64 => ("amd64", "x86_64-unknown-linux-gnu"),
+            Self::Arm64 => ("arm64", "aarch64-unknown-linux-gnu"),
+        }
     }
+
+    /// By `e_machine` in the header of ELF.
+    fn of(binary: &Path) -> Result<Self> {
+        match std::fs::read(binary).with_context(|| binary.display().to_string())?.get(18) {
+            Some(62) => Ok(Self::Amd64),
+            Some(183) => Ok(Self::Arm64),
+            _ => anyhow::bail!("{} is no program for Linux on amd64 or arm64", binary.display()),
+        }
+    }
+}
+
+/// What all packages of one processor are made of.
+struct Contents<'a> {
+    processor: &'static str,
+    binary: &'a Path,
+    /// Manual pages, completions and licence, as below `/usr/share`.
+    share: &'a Path,
+    /// Such as `kafka-topics.sh`.
+    tools: &'a [String],
+}
+
+impl Contents<'_> {
+    /// Puts `bin`, `share` and the links of Kafka's tools below `prefix`.
+    fn install(&self, tree: &Tree, prefix: &str) -> Result<()> {
+        tree.copy(self.binary, &format!("{prefix}/bin/ottla"))?;
+        tree.copy(self.share, &format!("{prefix}/share"))?;
+        self.tools.iter().try_for_each(|tool| {
+            tree.link("../../../bin/ottla", &format!("{prefix}/lib/ottla/bin/{tool}"))
+        })
+    }
+}
+
+/// Builds and packs, and prints the files.
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let workspace = workspace::load()?;
+    let mut binaries = arguments
+        .binary
+        .iter()
+        .map(|path| Ok((Processor::of(path)?, path.canonicalize()?)))
+        .collect::<Result<Vec<_>>>()?;
+    for processor in arguments.also.into_iter().chain([Processor::OWN]) {
+        if binaries.iter().all(|(given, _)| *given != processor) {
+            binaries.push((processor, build(&workspace, processor)?));
+        }
+    }
+    let out = std::path::absolute(
+        arguments.out.clone().unwrap_or_else(|| workspace.target.join("packages")),
+    )?;
+    std::fs::create_dir_all(&out)?;
+    let own = &binaries
+        .iter()
+        .find(|(processor, _)| *processor == Processor::OWN)
+        .context("no binary")?
+        .1;
+    let (share, tools) = (share(own)?, tools(own)?);
+    let mut files = vec![chart(&out)?];
+    for (processor, binary) in &binaries {
+        let contents =
+            Contents { processor: processor.names().0, binary, share: share.root(), tools: &tools };
+        eprintln!("packing for {}", contents.processor);
+        let base = peers::image_base(&workspace, contents.processor)?;
+        files.extend([
+            archive(&contents, &out)?,
+            debian::pack(&contents, &out)?,
+            image::pack(&contents, &base, &out)?,
+        ]);
+    }
+    let mut sums = String::new();
+    for file in files {
+        sums += &format!("{}  {}\n", sha256(&file)?, file.strip_prefix(&out)?.display());
+        println!("{:>6.1} MB  {}", file.metadata()?.len() as f64 / 1e6, file.display());
+    }
+    Ok(std::fs::write(out.join("SHA256SUMS"), sums)?)
+}
+
+fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
+    let target = processor.names().1;
+    let libraries = process::output(Command::new("rustc").args([
+        "--print",
+        "target-libdir",
+        "--target",
+        target,
+    ]))?;
+    ensure!(
+        Path::new(libraries.trim()).is_dir(),
+        "Rust's library for {target} is missing: rustup target add {target}"
+    );
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(
+        [peers::linker(workspace)?.join("bin")].into_iter().chain(std::env::split_paths(&path)),
+    )?;
+    let mut cargo = process::cargo(
+        &workspace.root,
+        &["zigbuild", "--locked", "--profile=dist", "--package=ottla-server"],
+    );
+    process::run(cargo.arg(format!("--target={target}.{GLIBC}")).env("PATH", path))?;
+    let binary = workspace.target.join(target).join("dist/ottla");
+    let bytes = binary.metadata()?.len();
+    ensure!(
+        bytes <= BINARY_MAX,
+        "{} has {bytes} bytes, and may have {BINARY_MAX}",
+        binary.display()
+    );
+    if processor == Processor::OWN {
+        // Scripts look for the bare binary here.
+        std::fs::copy(&binary, workspace.target.join("dist/ottla"))?;
+    }
+    Ok(binary)
+}
+
+fn share(binary: &Path) -> Result<Tree> {
+    let share = Tree::new()?;
+    let pages = share.root().join("man/man1");
+    process::run(Command::new(binary).args(["generate", "man", "--dir"]).arg(&pages))?;
+    process::run(Command::new("gzip").arg("-9nr").arg(&pages))?;
+    for (shell, file) in [
+        ("bash", "bash-completion/completions/ottla"),
+        ("zsh", "zsh/vendor-completions/_ottla"),
+        ("fish", "fish/vendor_completions.d/ottla.fish"),
+    ] {
+        share.write(file, &process::output(Command::new(binary).args(["completion", shell]))?)?;
+    }
+    for (file, name) in
+        [("LICENSE", "copyright"), ("CHANGELOG.md", "CHANGELOG.md"), ("docs", "manual")]
+    {
+        share.copy(&workspace::root().join(file), &format!("doc/ottla/{name}"))?;
+    }
+    Ok(share)
+}
+
+fn tools(binary: &Path) -> Result<Vec<String>> {
+    let links = Tree::new()?;
+    process::output(Command::new(binary).arg("link-tools").arg(links.root()))?;
+    std::fs::read_dir(links.root())?
+        .map(|entry| Ok(entry?.file_name().display().to_string()))
+        .collect()
+}
+
+fn archive(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
+    let (tree, name) = (Tree::new()?, format!("ottla-{VERSION}-linux-{}", contents.processor));
+    contents.install(&tree, &name)?;
+    tree.pack(out.join(format!("{name}.tar.gz")))
+}
+
+fn chart(out: &Path) -> Result<PathBuf> {
+    let tree = Tree::new()?;
+    tree.copy(&workspace::root().join("packaging/helm"), "ottla")?;
+    let chart = std::fs::read_to_string(tree.root().join("ottla/Chart.yaml"))?;
+    ensure!(
+        chart.matches(&format!("ersion: {VERSION}\n")).count() == 2,
+        "set version and appVersion in packaging/helm/Chart.yaml to {VERSION}"
+    );
+    tree.pack(out.join(format!("ottla-chart-{VERSION}.tgz")))
 }

@@ -29,6 +29,7 @@ mod source;
 mod summary;
 mod test;
 mod tidy;
+mod upgrade;
 mod workspace;
 
 use anyhow::Result;
@@ -87,8 +88,10 @@ enum Command {
     /// What needs a nightly toolchain: libFuzzer and Miri on the segment log.
     #[command(subcommand)]
     Nightly(nightly::What),
-    /// Build the stripped release binary, static where the target allows.
-    Dist,
+    /// Build what people download: archive, Debian package, container image, Helm chart.
+    Dist(dist::Arguments),
+    /// Roll clusters from another release to today's and back, under load.
+    Upgrade(upgrade::Arguments),
     /// Measure the shape of the sources: lengths, comment share, asserts, tests.
     Codestat(codestat::Arguments),
 }
@@ -122,7 +125,8 @@ fn execute(command: Command) -> Result<()> {
         Command::Mutants(arguments) => mutants::run(&arguments),
         Command::PowerCuts(arguments) => power_cuts::run(&arguments),
         Command::Nightly(what) => nightly::run(&what),
-        Command::Dist => dist::run(),
+        Command::Dist(arguments) => dist::run(&arguments),
+        Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Codestat(arguments) => codestat::run(&arguments),
     }
 }

@@ -6,11 +6,13 @@
 mod clients;
 mod jars;
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use ottla_testkit::Java;
 
+pub(crate) use self::jars::kafka_release;
 use crate::process;
 use crate::workspace::{self, Workspace};
 
@@ -141,6 +143,25 @@ const PEERS: &[Peer] = &[
         always: false,
         fetch: |workspace| jars::CLIENTS.fetch(workspace),
     },
+    Peer {
+        name: "containers",
+        what: "skopeo, umoci, runc, and the libraries of our image (Debian 12)",
+        needs: &[
+            ("apt-get", "apt"),
+            ("dpkg-deb", "dpkg"),
+            ("unshare", "util-linux"),
+            ("systemd-analyze", "systemd"),
+        ],
+        always: false,
+        fetch: clients::containers,
+    },
+    Peer {
+        name: "kubernetes",
+        what: "Helm 4.2.0 (conda-forge), Kubernetes' types (Go modules)",
+        needs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
+        always: false,
+        fetch: clients::kubernetes,
+    },
 ];
 
 /// Fetches and prints the table; a named peer that cannot be had is an error.
@@ -174,6 +195,40 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 /// Fetches all peers for a run of tests.
 pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, Status)> {
     PEERS.iter().map(|p| (p, p.prepare(workspace))).collect()
+}
+
+/// Fetches one peer, which must be had.
+pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
+    let peer = PEERS
+        .iter()
+        .find(|peer| peer.name == name)
+        .with_context(|| format!("no peer is called `{name}`"))?;
+    match peer.prepare(workspace) {
+        Status::Ready => Ok(()),
+        other => bail!("{name} cannot be had\n{}", table(&[(peer, other)])),
+    }
+}
+
+/// Fetches zig and cargo-zigbuild, and returns their folder.
+pub(crate) fn linker(workspace: &Workspace) -> Result<PathBuf> {
+    clients::linker(workspace)
+        .map_err(Unavailable::into_error)
+        .context("the linker comes by python3 and pip")?;
+    Ok(workspace::peers_folder(workspace).join("linker"))
+}
+
+/// Fetches and unpacks Debian's packages for the image, and returns their folder.
+pub(crate) fn image_base(workspace: &Workspace, processor: &str) -> Result<PathBuf> {
+    let fetched = clients::image_base(workspace, processor).map_err(Unavailable::into_error);
+    fetched.context("the image's libraries come by Debian's apt-get")?;
+    Ok(workspace::peers_folder(workspace).join(format!("image-{processor}")))
+}
+
+impl Unavailable {
+    fn into_error(self) -> anyhow::Error {
+        let (Self::Registry(why) | Self::Wrong(why) | Self::Other(why)) = self;
+        anyhow::Error::msg(why)
+    }
 }
 
 /// Whether the environment says that this is continuous integration.

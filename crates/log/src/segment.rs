@@ -8,6 +8,7 @@ mod times;
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use ottla_record::BatchHeader;
@@ -468,11 +469,12 @@ impl<F: StorageFile> Segment<F> {
 
 /// Number of zeros written at once with `preallocate`: few enough for partitions with little
 /// traffic, and enough that only few syncs must also write the file's length.
-const RESERVED_AT_ONCE: u64 = ZEROS.0.len() as u64;
-/// Aligned for direct I/O.
-#[repr(align(4096))]
-pub(crate) struct Zeros(pub(crate) [u8; 1 << 20]);
-pub(crate) static ZEROS: Zeros = Zeros([0; 1 << 20]);
+const RESERVED_AT_ONCE: u64 = ZEROS_LEN as u64;
+const ZEROS_LEN: usize = 1 << 20;
+/// Aligned for direct I/O. The atomic puts the static into `.bss`, which takes no room in the binary.
+#[repr(C, align(4096))]
+pub(crate) struct Zeros(pub(crate) [u8; ZEROS_LEN], AtomicBool);
+pub(crate) static ZEROS: Zeros = Zeros([0; ZEROS_LEN], AtomicBool::new(false));
 
 /// Limits at which a segment is closed.
 #[derive(Clone, Copy, Debug)]

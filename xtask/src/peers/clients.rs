@@ -67,26 +67,57 @@ fn npm_packages(sources: &Path, folder: &Path) -> Result<()> {
     fetched(npm.arg("--prefix").arg(folder))
 }
 
-/// franz-go, sarama and kafka-go in one program; of the machine's Go installation only the compiler is used.
+/// franz-go, sarama and kafka-go in one program.
 pub(super) fn go(workspace: &Workspace) -> Result<(), Unavailable> {
+    go_program(workspace, "go", "crates/conformance/clients/go/go.sum")
+}
+
+/// Helm, and a program that reads manifests by Kubernetes' own types.
+pub(super) fn kubernetes(workspace: &Workspace) -> Result<(), Unavailable> {
+    if !process::exists("micromamba") {
+        return Err(Unavailable::Other(
+            "not on the path: micromamba, which fetches Helm".to_owned(),
+        ));
+    }
+    let fetch = |sources: &Path, folder: &Path| {
+        let mut create = Command::new("micromamba");
+        create
+            .args(["create", "--yes", "--override-channels", "--channel=conda-forge", "--file"])
+            .arg(sources.join("helm.txt"));
+        fetched(create.arg("--prefix").arg(folder.join("conda")))
+    };
+    Language { name: "helm", lock: "crates/conformance/clients/kubernetes/helm.txt", fetch }
+        .prepare(workspace)?;
+    go_program(workspace, "kubernetes", "crates/conformance/clients/kubernetes/go.sum")
+}
+
+/// Builds the program beside `lock`; of the machine's Go installation only the compiler is used.
+fn go_program(
+    workspace: &Workspace,
+    name: &'static str,
+    lock: &'static str,
+) -> Result<(), Unavailable> {
     fn command(sources: &Path, folder: &Path) -> Command {
         let mut command = Command::new("env");
         // An older compiler fetches the version that go.mod names. Without -modcacherw the module cache is read-only
         // and cannot be deleted.
         command.args(["GOTOOLCHAIN=auto", "GOFLAGS=-mod=readonly -modcacherw -buildvcs=false"]);
         command.args(["CGO_ENABLED=0", "GOWORK=off", "GOMODCACHE="]);
-        for (name, below) in [("GOPATH", "path"), ("GOCACHE", "cache")] {
-            command.arg(format!("{name}={}", folder.join(below).display()));
+        // One cache for all programs, so that Go's own library is compiled once.
+        for (name, path) in [
+            ("GOPATH", folder.join("path")),
+            ("GOCACHE", folder.with_file_name("go").join("cache")),
+        ] {
+            command.arg(format!("{name}={}", path.display()));
         }
         command.args(["go", "-C"]).arg(sources);
         command
     }
     let fetch =
         |sources: &Path, folder: &Path| fetched(command(sources, folder).args(["mod", "download"]));
-    let lock = "crates/conformance/clients/go/go.sum";
-    Language { name: "go", lock, fetch }.prepare(workspace)?;
-    let folder = workspace::peers_folder(workspace).join("go");
-    let sources = workspace.root.join("crates/conformance/clients/go");
+    Language { name, lock, fetch }.prepare(workspace)?;
+    let folder = workspace::peers_folder(workspace).join(name);
+    let sources = workspace.root.join(lock).with_file_name("");
     // The driver's source is in this repository and may have changed since the last build.
     fetched(command(&sources, &folder).args(["build", "-o"]).arg(folder.join("driver")))
         .map_err(|error| Unavailable::Other(format!("go build: {error:#}")))
@@ -110,9 +141,44 @@ pub(super) fn kerberos(workspace: &Workspace) -> Result<(), Unavailable> {
     Language { name: "kerberos", lock, fetch: packages }.prepare(workspace)
 }
 
+/// What checks and runs the container image, and what that is made of.
+pub(super) fn containers(workspace: &Workspace) -> Result<(), Unavailable> {
+    let lock = "crates/conformance/clients/containers/packages.txt";
+    Language { name: "containers", lock, fetch: packages }.prepare(workspace)?;
+    image_base(workspace, if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })
+}
+
+/// The libraries and shells of the image.
+pub(super) fn image_base(workspace: &Workspace, processor: &str) -> Result<(), Unavailable> {
+    let lock = "packaging/image/packages.txt";
+    let base = match processor {
+        "arm64" => Language {
+            name: "image-arm64",
+            lock,
+            fetch: |from, to| packages_for(Some("arm64"), from, to),
+        },
+        _ => Language {
+            name: "image-amd64",
+            lock,
+            fetch: |from, to| packages_for(Some("amd64"), from, to),
+        },
+    };
+    base.prepare(workspace)
+}
+
+/// zig, which links against any version of glibc, and the cargo command for it.
+pub(super) fn linker(workspace: &Workspace) -> Result<(), Unavailable> {
+    let fetch = |sources: &Path, folder: &Path| wheels(&sources.join("linker.txt"), folder);
+    Language { name: "linker", lock: "packaging/linker.txt", fetch }.prepare(workspace)
+}
+
+fn packages(sources: &Path, folder: &Path) -> Result<()> {
+    packages_for(None, sources, folder)
+}
+
 /// Debian's packages are unpacked but not installed, so root is not needed. apt-get checks signatures, with package
 /// lists in its own folder.
-fn packages(sources: &Path, folder: &Path) -> Result<()> {
+fn packages_for(processor: Option<&str>, sources: &Path, folder: &Path) -> Result<()> {
     let lock = std::fs::read_to_string(sources.join("packages.txt"))?;
     let apt = folder.join("apt");
     for below in ["lists/partial", "cache/archives/partial"] {
@@ -122,6 +188,12 @@ fn packages(sources: &Path, folder: &Path) -> Result<()> {
         let mut command = Command::new("env");
         command.arg("-C").arg(&apt).args(["apt-get", "--quiet", "-oDebug::NoLocking=1"]);
         command.args(["-oAPT::Sandbox::User=", "-oAcquire::Retries=2"]);
+        if let Some(name) = processor {
+            command.args([
+                format!("-oAPT::Architecture={name}"),
+                format!("-oAPT::Architectures={name}"),
+            ]);
+        }
         for (name, below) in [("State::lists", "lists"), ("Cache", "cache")] {
             command.arg(format!("-oDir::{name}={}", apt.join(below).display()));
         }

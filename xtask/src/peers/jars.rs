@@ -75,12 +75,9 @@ impl Jars {
         let places = self.places(workspace);
         // The jars that are there may be the rejected ones, so they are fetched again.
         std::fs::remove_file(&places.fetched).ok();
-        match self.fetch_unchecked(workspace) {
-            Ok(()) => {}
-            Err(Unavailable::Registry(why) | Unavailable::Other(why) | Unavailable::Wrong(why)) => {
-                bail!("nothing was fetched: {why}")
-            }
-        }
+        self.fetch_unchecked(workspace)
+            .map_err(Unavailable::into_error)
+            .context("nothing was fetched")?;
         let (sums, lock) = (self.sums(&places.libs)?, self.lock);
         std::fs::write(workspace.root.join(lock), &sums)?;
         std::fs::write(&places.checked, &sums)?;
@@ -162,6 +159,13 @@ impl Jars {
         ensure!(ran.status.success(), "sha256sum: {}", String::from_utf8_lossy(&ran.stderr));
         Ok(String::from_utf8(ran.stdout)?)
     }
+}
+
+/// Fetches any release of Apache Kafka, for which there is no lock, and returns the folder of its jars.
+pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
+    let libs = workspace::peers_folder(workspace).join(format!("kafka-{version}/libs"));
+    maven(&workspace.root.join(KAFKA.pom), &libs, Some(version))?;
+    Ok(libs)
 }
 
 /// Describes the differences between two lists of checksums.

@@ -1,0 +1,26 @@
+{{- if not .Values.metrics.tokenSecret }}
+{{- $name := printf "%s-metrics" .Release.Name }}
+# Probes need the HTTP port on the pod's address, and /metrics there shows the names of topics and clients.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+data:
+  token: {{ lookup "v1" "Secret" .Release.Namespace $name | dig "data" "token" (randAlphaNum 32 | b64enc) | quote }}
+{{- end }}
+{{- if .Values.metrics.podMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "ottla.labels" . | nindent 6 }}
+  podMetricsEndpoints:
+    - port: http
+      authorization:
+        credentials: {name: {{ include "ottla.tokenSecret" . }}, key: token}
+{{- end }}

@@ -1,0 +1,36 @@
+//! The Debian package: `packaging/debian`, with the program below `/usr`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::tree::{Tree, date};
+use super::{Contents, GLIBC, VERSION};
+use crate::{process, workspace};
+
+pub(super) fn pack(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
+    let (tree, processor) = (Tree::new()?, contents.processor);
+    tree.copy(&workspace::root().join("packaging/debian"), ".")?;
+    contents.install(&tree, "usr")?;
+    let size =
+        process::output(Command::new("du").args(["-sk", "--apparent-size"]).arg(tree.root()))?;
+    let control = std::fs::read_to_string(tree.place("DEBIAN/control")?)?;
+    let fields = [
+        ("@VERSION@", VERSION),
+        ("@ARCHITECTURE@", processor),
+        ("@GLIBC@", GLIBC),
+        ("@KIB@", size.split('\t').next().unwrap_or("0")),
+    ];
+    tree.write(
+        "DEBIAN/control",
+        &fields.iter().fold(control, |text, (name, value)| text.replace(name, value)),
+    )?;
+    tree.set_modes()?;
+    let package = out.join(format!("ottla_{VERSION}_{processor}.deb"));
+    let mut dpkg = Command::new("dpkg-deb");
+    // Every version of dpkg reads gzip.
+    dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).args([tree.root(), &package]);
+    process::output(dpkg.env("SOURCE_DATE_EPOCH", date()))?;
+    Ok(package)
+}

@@ -1,0 +1,100 @@
+//! The archive and the Debian package, on a throw-away copy of this machine in which its own systemd runs.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use ottla_testkit::{Folder, SmallDisk};
+use serde_json::json;
+
+use crate::container::{Container, Launch, Network};
+use crate::{lacks, output, packages, typed};
+
+/// The machine need not have sudo, and the tests are root already.
+const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then user=$2; shift 2; runuser -u "$user" -- "$@"; else "$@"; fi; }"#;
+/// What systemd needs to start a service with its protections; it gets no device and cannot change the kernel.
+const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT";
+
+/// The root file system, with all changes in memory.
+struct Overlay(SmallDisk);
+
+impl Drop for Overlay {
+    fn drop(&mut self) {
+        let _ = output(Command::new("umount").arg("--lazy").arg(self.0.path().join("merged")));
+    }
+}
+
+fn on_a_machine(test: impl Fn(&mut Container) -> Result<()>) -> Result<()> {
+    if lacks("containers") {
+        return Ok(());
+    }
+    let (network, folder) = (Network::new(["machine"])?, Folder::new("machine")?);
+    let overlay = Overlay(SmallDisk::mount(folder.path(), 2048).context("no tmpfs")?);
+    // No service of the real machine is started.
+    let script = r#"mkdir upper scratch merged; mount -t overlay -o lowerdir=/,upperdir=upper,workdir=scratch overlay merged
+        cp -R "$0" merged/downloads; cd merged; rm -rf etc/fstab etc/systemd/system/* lib/systemd/system/*.target.wants
+        printf '[Unit]\nWants=systemd-journald.service\n' > etc/systemd/system/bare.target"#;
+    output(
+        Command::new("sh").args(["-ec", script]).arg(packages()?).current_dir(overlay.0.path()),
+    )?;
+    let command = ["/lib/systemd/systemd", "--unit=bare.target"].map(String::from).into();
+    let mut spec =
+        network.spec(&Launch { host: "machine".into(), command, ..Launch::default() })?;
+    spec["root"] = json!({"path": overlay.0.path().join("merged")});
+    let rights: Vec<_> = CAPABILITIES.split(' ').map(|name| format!("CAP_{name}")).collect();
+    let process = &mut spec["process"];
+    process["capabilities"] = json!({"bounding": rights, "effective": rights, "permitted": rights});
+    process["user"] = json!({"uid": 0, "gid": 0});
+    process["env"] = json!(["container=runc", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]);
+    process["cwd"] = "/downloads".into();
+    let mounts = spec["mounts"].as_array_mut().context("mounts")?;
+    mounts.retain(|mount| mount["type"] != "cgroup");
+    mounts.extend(
+        [("/run", "tmpfs"), ("/sys/fs/cgroup", "cgroup")]
+            .map(|(place, kind)| json!({"destination": place, "type": kind, "source": kind})),
+    );
+    let mut machine = Container::start(&spec)?;
+    machine.wait_for("systemctl is-active bare.target")?;
+    test(&mut machine).with_context(|| machine.sh("journalctl -n 40").unwrap_or_default())
+}
+
+#[test]
+fn the_archive_leads_to_a_record() -> Result<()> {
+    on_a_machine(|machine| {
+        let said = machine.sh(&format!("{SUDO}\n{}kill $!; wait $!", typed("Archive")?))?;
+        ensure!(said.ends_with("\nhello\n"), "{said}");
+        machine.sh("cd /usr/local; zgrep -i partitions share/man/man1/ottla-topic-create.1.gz
+                    bash -n share/bash-completion/completions/ottla; lib/ottla/bin/kafka-topics.sh --version").map(drop)
+    })
+}
+
+#[test]
+fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> {
+    on_a_machine(|machine| {
+        let page = format!("{SUDO}\n{}", typed("Debian and Ubuntu")?);
+        let (install, read) = (
+            page.lines().take(2).collect::<Vec<_>>().join("\n"),
+            page.lines().last().context("page")?,
+        );
+        let said = machine.sh(&page)?;
+        ensure!(said.ends_with("\nhello\n"), "{said}");
+        let state = "systemctl show --value -p MainPID -p StatusText ottla";
+        let first = machine.sh(state)?;
+        ensure!(first.contains("ready"), "{first}");
+        // An exposure below 2.5.
+        machine.sh("systemd-analyze security --offline=true --threshold=24 /lib/systemd/system/ottla.service")?;
+
+        machine.sh(&format!(
+            "echo num.partitions=7 >> /etc/ottla/server.properties; dpkg-deb -R ottla_*_{}.deb next
+             sed -i 's/^Version:.*/Version: 99/' next/DEBIAN/control; dpkg-deb -Znone -b next; dpkg -i next.deb", crate::PROCESSOR
+        ))?;
+        assert_eq!(machine.sh(state)?, first, "an upgrade restarts no node");
+        machine.sh("systemctl kill --signal=KILL ottla")?;
+        machine.wait_for("ottla config describe broker 1 --all | grep '^num.partitions *7'")?;
+        assert_eq!(machine.sh(read)?, "hello\n");
+
+        machine.sh("dpkg --purge ottla; test ! -e /etc/ottla; test -e /var/lib/ottla/data/.kafka_cleanshutdown")?;
+        machine.sh(&format!("{install}; systemctl start ottla"))?;
+        assert_eq!(machine.sh(read)?, "hello\n");
+        Ok(())
+    })
+}

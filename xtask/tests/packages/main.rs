@@ -1,0 +1,128 @@
+//! What `cargo xtask dist` makes of the tests' binary, installed and run as docs/install.md says.
+//!
+//! All runs in namespaces with a network of their own, which needs root; without it the tests are skipped.
+#![allow(clippy::indexing_slicing, reason = "a missing field is a failed test")]
+
+mod chart;
+mod container;
+mod image;
+mod machine;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ottla_testkit::{note_skip, ottla_binary, peers_folder, run_bounded};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const PROCESSOR: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+/// Says so if a test cannot run here.
+fn lacks(peer: &str) -> bool {
+    let test = std::thread::current().name().unwrap_or("?").to_owned();
+    let missing = [peer, "containers"]
+        .into_iter()
+        .find(|peer| !peers_folder().join(peer).join("fetched.lock").exists());
+    match missing {
+        Some(peer) => note_skip(&test, peer, "it is not fetched"),
+        None if output(Command::new("unshare").args(["--net", "true"])).is_err() => {
+            note_skip(&test, peer, "namespaces need root")
+        }
+        None => return false,
+    }
+    true
+}
+
+/// What a command prints, which must succeed.
+fn output(command: &mut Command) -> Result<String> {
+    let ran = run_bounded(command, "", LIMIT)?;
+    ensure!(
+        ran.code == Some(0),
+        "{command:?} ended with {:?}\n{}{}",
+        ran.code,
+        ran.stdout,
+        ran.stderr
+    );
+    Ok(ran.stdout)
+}
+
+/// A program of the machine or of the fetched tools.
+fn tool(program: &str) -> Command {
+    let (tools, helm) = (
+        peers_folder().join("containers").display().to_string(),
+        peers_folder().join("helm/conda/bin"),
+    );
+    let libraries = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
+    let mut command = Command::new(program);
+    command.env(
+        "PATH",
+        format!(
+            "{tools}/usr/bin:{tools}/usr/sbin:{tools}/bin:{}:/usr/sbin:/usr/bin:/bin",
+            helm.display()
+        ),
+    );
+    command.env("LD_LIBRARY_PATH", format!("{tools}/usr/{libraries}:{tools}/{libraries}"));
+    command
+}
+
+/// The folder with the packages: `OTTLA_PACKAGES`, or one that is made now.
+fn packages() -> Result<&'static Path> {
+    static MADE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    once(&MADE, "packages", |folder| {
+        if let Some(given) = std::env::var_os("OTTLA_PACKAGES") {
+            return output(Command::new("cp").arg("-RT").arg(given).arg(folder)).map(drop);
+        }
+        let binary = folder.join("stripped");
+        output(Command::new("strip").arg(ottla_binary()?).arg("-o").arg(&binary))?;
+        output(
+            Command::new(env!("CARGO_BIN_EXE_xtask"))
+                .args(["dist", "--binary"])
+                .arg(&binary)
+                .arg("--out")
+                .arg(folder),
+        )
+        .map(drop)
+    })
+}
+
+/// A folder that is filled once for all tests of a run.
+fn once(
+    cell: &'static OnceLock<Result<PathBuf, String>>,
+    name: &str,
+    fill: impl Fn(&Path) -> Result<()>,
+) -> Result<&'static Path> {
+    let made = cell.get_or_init(|| {
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let _ = std::fs::remove_dir_all(&folder);
+        let filled =
+            std::fs::create_dir_all(&folder).map_err(Into::into).and_then(|()| fill(&folder));
+        filled.map(|()| folder).map_err(|error| format!("{error:#}"))
+    });
+    made.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
+}
+
+/// The commands of the first block below a heading of docs/install.md.
+fn typed(heading: &str) -> Result<String> {
+    let section = include_str!("../../../docs/install.md")
+        .split_once(&format!("\n## {heading}\n"))
+        .context("no such heading")?
+        .1;
+    let block = section
+        .split("```")
+        .nth(1)
+        .and_then(|block| block.strip_prefix("sh\n"))
+        .context("no commands")?;
+    Ok(block.replace("amd64", PROCESSOR))
+}
+
+#[test]
+fn the_readme_shows_commands_that_are_typed() -> Result<()> {
+    let page = include_str!("../../../docs/install.md");
+    let block = include_str!("../../../README.md").split("```").nth(1).context("no commands")?;
+    for command in block.lines().skip(1).filter_map(|line| line.split(" #").next()) {
+        ensure!(page.contains(command.trim()), "{command}");
+    }
+    Ok(())
+}
