@@ -229,6 +229,10 @@ struct Open {
 impl Table {
     /// Closes connections of the group, those without traffic for the longest time first.
     fn close_quiet(&mut self, group: u8, count: usize) {
+        // The usual case, which must not cost more with every open connection.
+        if count == 0 {
+            return;
+        }
         let started = self.open.iter().filter(|(_, open)| open.task.is_some());
         let mut all: Vec<_> = started.map(|(id, open)| (open.activity.last(), *id)).collect();
         all.retain(|(_, id)| self.quota.may_go(*id, group));

@@ -150,7 +150,7 @@ fn half_frames_of_thousands_of_connections_cost_little() -> Result<()> {
     world.serves()?;
     println!("3000 half-open connections: {} KiB", world.growth()? >> 10);
     let held = world.growth()?;
-    ensure!(held <= 3000 * (24 << 10), "{held} bytes for 3000 connections");
+    ensure!(held <= 3000 * (16 << 10), "{held} bytes for 3000 connections");
     drop(open);
     world.ends_within(3000 * (24 << 10))
 }
