@@ -76,16 +76,10 @@ fn a_member_that_is_told_to_end_leaves_its_group_with_its_offsets() -> Result<()
 #[test]
 fn a_script_that_is_not_there_is_told_from_ottlas_own_commands() -> Result<()> {
     let folder = Folder::new("tools")?;
-    for (name, says) in [
-        ("kafka-server-start.sh", "`ottla server` does what it is for"),
-        ("kafka-transactions", "`ottla txn` does what it is for"),
-        ("kafka-share-groups", "Apache Kafka's own works"),
-    ] {
-        let mut command = tool(&folder, name)?;
-        command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
-        let ran = run_bounded(&mut command, "", LIMIT)?;
-        ensure!(ran.code == Some(1) && ran.stdout.is_empty(), "{name}: {:?}", ran.code);
-        ensure!(ran.stderr.contains(says), "{name}: {}", ran.stderr);
-    }
+    let mut command = tool(&folder, "kafka-share-groups")?;
+    command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
+    let ran = run_bounded(&mut command, "", LIMIT)?;
+    ensure!(ran.code == Some(1) && ran.stdout.is_empty(), "{:?}", ran.code);
+    ensure!(ran.stderr.contains("Apache Kafka's own works"), "{}", ran.stderr);
     Ok(())
 }

@@ -82,7 +82,7 @@ pub(super) async fn run(
         // Long enough for every voter to be heard of.
         let waited = Roll { limit: 3, ..roll }.wait_in_sync(admin).await;
         waited.map_err(|failure| failure.with_hint("Do not restart a node now."))?;
-        terminal.say("All are in sync: one node can be restarted now. With --command all are, in this order.");
+        terminal.say("All nodes are in sync. With --command they are restarted in this order.");
         return Ok(Exit::Ok);
     };
     if let Some(text) = downtime.filter(|_| !args.allow_downtime) {
