@@ -161,10 +161,15 @@ impl Jars {
     }
 }
 
-/// Fetches any release of Apache Kafka, for which there is no lock, and returns the folder of its jars.
+/// Fetches the broker of any release of Apache Kafka, for which there is no lock, and returns the folder of its jars.
 pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
     let libs = workspace::peers_folder(workspace).join(format!("kafka-{version}/libs"));
-    maven(&workspace.root.join(KAFKA.pom), &libs, Some(version))?;
+    let (all, pom) =
+        (std::fs::read_to_string(workspace.root.join(KAFKA.pom))?, libs.with_file_name("pom.xml"));
+    let is_needed = |line: &&str| !line.contains(">org.apache.kafka<") || line.contains(">kafka_");
+    std::fs::create_dir_all(&libs)?;
+    std::fs::write(&pom, all.split_inclusive('\n').filter(is_needed).collect::<String>())?;
+    maven(&pom, &libs, Some(version))?;
     Ok(libs)
 }
 
