@@ -76,7 +76,7 @@ pub(crate) struct State {
     pub(crate) bootstrap: Option<Connection>,
     /// Number of times that the client has switched to another broker for these requests.
     pub(crate) passed: usize,
-    pub(crate) nodes: HashMap<(NodeId, Purpose), Connection>,
+    pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
     pub(crate) addresses: BTreeMap<NodeId, HostPort>,
     /// Whether any advertised address could be reached.
@@ -154,7 +154,7 @@ impl Client {
         for node in nodes {
             let address = node.address.clone();
             if state.addresses.insert(node.id, address.clone()).is_some_and(|old| old != address) {
-                state.nodes.retain(|(id, _), _| *id != node.id);
+                state.nodes.remove(&node.id);
             }
         }
     }
@@ -354,7 +354,7 @@ pub(crate) enum Keeps {
 }
 
 impl Keeps {
-    const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Groups => "group",
             Self::Transactions => "transactional id",

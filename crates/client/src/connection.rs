@@ -206,6 +206,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Q::Response, ClientError> {
         let version = self.pick(Q::API, Q::VERSIONS, version_max)?;
+        self.keep_silent().await;
         self.exchange(request, version, timeout).await
     }
 
@@ -246,14 +247,14 @@ impl Connection {
         }
     }
 
-    async fn exchange<Q: Request>(
+    /// Requests are sent in the order in which these futures are first polled.
+    pub(crate) async fn exchange<Q: Request>(
         &self,
         request: &Q,
         version: i16,
         timeout: Duration,
     ) -> Result<Q::Response, ClientError> {
         let encode = |id| encode_request(Q::API, version, id, &self.client_id, request);
-        self.keep_silent().await;
         let wait = self.wait_for(Q::API, timeout);
         let frame = self.outbound.call(timeout, encode).await?;
         drop(wait);
@@ -264,12 +265,16 @@ impl Connection {
 
     /// Waits until the broker reads from this client again. After a quota is exceeded it does not,
     /// and a request sent during that time could reach its timeout (KIP-219).
-    async fn keep_silent(&self) {
-        let until = *self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(until) = until.filter(|until| Instant::now() < *until) else { return };
+    pub(crate) async fn keep_silent(&self) {
+        let Some(until) = self.silent_until() else { return };
         let what = || format!("pausing, because a quota of {} is exceeded", self.address);
         let _wait = self.board.as_ref().map(|board| board.begin(what(), Instant::now()));
         tokio::time::sleep_until(until).await;
+    }
+
+    pub(crate) fn silent_until(&self) -> Option<Instant> {
+        let until = *self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
+        until.filter(|until| Instant::now() < *until)
     }
 
     fn throttled(&self, millis: i32) {
@@ -376,8 +381,8 @@ fn encode_request<M: Message>(
     Ok(writer.into_parts())
 }
 
-/// Size up to which records are copied into the buffer; larger ones are shared.
-const INLINE_MAX: usize = 64 << 10;
+/// Most memory that is reserved for a request: what is larger consists of records, which are shared and not copied.
+const INLINE_MAX: usize = 1000;
 
 fn decode_response<M: Message>(api: ApiKey, version: i16, frame: Bytes) -> Result<M, DecodeError> {
     let mut reader = Reader::new(frame);

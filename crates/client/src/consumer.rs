@@ -2,10 +2,10 @@
 //!
 //! Slow operations run in tasks (see [`tasks`]), so that a poll returns in time and a missing
 //! leader delays only its own partitions. There is no group membership (see
-//! [`crate::GroupConsumer`]), and no fetch sessions: every fetch lists its partitions, which is
-//! simple and sufficient for tools.
+//! [`crate::GroupConsumer`]). The next fetch is sent while the program handles the records of the last.
 
 mod records;
+mod session;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::TopicMetadata;
 use crate::waits::{Wait, Waiting};
+use session::Session;
 use tasks::Done;
 
 /// Options of a consumer.
@@ -43,6 +44,24 @@ pub struct ConsumerOptions {
     pub read_committed: bool,
     /// Limits of decompression.
     pub decompress: DecompressLimits,
+    /// Where the consumer runs (`client.rack`); leaders may then send it to a nearer replica (KIP-392).
+    pub rack: Option<String>,
+}
+
+/// What a consumer has done so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsumerStats {
+    /// Records that polls have returned.
+    pub records: u64,
+    /// Size of the fetched batches, in bytes.
+    pub bytes: u64,
+    /// Answered fetches.
+    pub fetches: u64,
+    /// The time that they took together, with the broker's waiting for records.
+    pub fetch_time: Duration,
+    /// Records that came from a replica that is not the leader.
+    pub records_from_followers: u64,
 }
 
 impl Default for ConsumerOptions {
@@ -55,6 +74,7 @@ impl Default for ConsumerOptions {
             reset: Some(OffsetSpec::Latest),
             read_committed: false,
             decompress: DecompressLimits::default(),
+            rack: None,
         }
     }
 }
@@ -111,8 +131,8 @@ pub struct Consumer {
     /// Topic ids for the positions: a topic that was deleted and created again has another id.
     ids: BTreeMap<Arc<str>, Uuid>,
     tasks: JoinSet<Done>,
-    /// Leaders with a fetch in progress.
-    busy: BTreeSet<NodeId>,
+    sessions: BTreeMap<NodeId, Session>,
+    stats: ConsumerStats,
     /// Topics whose metadata is being fetched.
     asked: BTreeSet<Arc<str>>,
     hindered: Option<Hindered>,
@@ -129,6 +149,14 @@ struct Position {
     next: Offset,
     high_watermark: Option<Offset>,
     state: State,
+    /// The replica that the leader has named, and when the leader is asked again.
+    replica: Option<(NodeId, Instant)>,
+}
+
+impl Position {
+    fn new(next: Offset, state: State) -> Self {
+        Self { next, high_watermark: None, state, replica: None }
+    }
 }
 
 /// State of a partition.
@@ -161,7 +189,8 @@ impl Consumer {
             followed: BTreeMap::new(),
             ids: BTreeMap::new(),
             tasks: JoinSet::new(),
-            busy: BTreeSet::new(),
+            sessions: BTreeMap::new(),
+            stats: ConsumerStats::default(),
             asked: BTreeSet::new(),
             hindered: None,
         }
@@ -175,7 +204,7 @@ impl Consumer {
     /// Adds a partition, or changes its position; `next` is the next offset to read.
     pub fn assign(&mut self, topic: &str, partition: PartitionIndex, next: Offset) {
         self.forget_tasks();
-        let position = Position { next, high_watermark: None, state: State::Ready };
+        let position = Position::new(next, State::Ready);
         self.ids.remove(topic);
         self.positions.insert((Arc::from(topic), partition), position);
     }
@@ -230,6 +259,19 @@ impl Consumer {
         let is_known = |at: &Position| matches!(at.state, State::Ready | State::Stale);
         let known = self.positions.iter().filter(move |(_, at)| is_known(at));
         known.map(|((topic, index), at)| (&**topic, *index, at.next))
+    }
+
+    /// What it has done so far.
+    pub fn stats(&self) -> ConsumerStats {
+        self.stats
+    }
+
+    /// Offsets between its positions and the ends of its partitions, according to the last responses.
+    pub fn lag(&self) -> u64 {
+        self.positions
+            .values()
+            .filter_map(|at| Some(at.high_watermark?.0.saturating_sub(at.next.0)))
+            .sum()
     }
 
     /// Whether all partitions have been read to the end, according to the last responses.
@@ -287,14 +329,28 @@ impl Consumer {
             };
             match done {
                 Some(Ok(done)) => {
-                    if let Some(records) = self.settle(done)? {
+                    if let Some(mut records) = self.settle(done)? {
+                        if !records.is_empty() {
+                            self.gather(&mut records);
+                        }
                         return Ok(records);
                     }
                 }
                 // The panic was reported already; the task's work is started again.
-                _ => self.forget_tasks(),
+                _ => self.restart_tasks(),
             }
         }
+    }
+
+    /// Adds what other brokers have sent meanwhile, and asks for more. An error shows again in the next poll.
+    fn gather(&mut self, records: &mut Vec<ConsumedRecord>) {
+        while let Some(done) = self.tasks.try_join_next() {
+            match done {
+                Ok(done) => records.extend(self.settle(done).into_iter().flatten().flatten()),
+                Err(_) => self.restart_tasks(),
+            }
+        }
+        let _ = self.begin_tasks();
     }
 }
 

@@ -84,6 +84,9 @@ pub enum ClientError {
         /// What is wrong with them.
         reason: String,
     },
+    /// A record of the transaction has failed, so it cannot be committed.
+    #[error("the transaction must be aborted: {0}")]
+    MustAbort(std::sync::Arc<Self>),
     /// The arguments are invalid.
     #[error("{0}")]
     Invalid(String),
@@ -147,6 +150,7 @@ impl ClientError {
         match self {
             Self::Refused(refusal) => Some(refusal.code),
             Self::TimedOut { last, .. } => last.as_ref()?.code(),
+            Self::MustAbort(cause) => cause.code(),
             Self::NoBroker { .. }
             | Self::Connect(_)
             | Self::Advertised { .. }
@@ -174,6 +178,7 @@ impl ClientError {
             | Self::Login { .. }
             | Self::Records { .. }
             | Self::Invalid(_)
+            | Self::MustAbort(_)
             | Self::TimedOut { .. } => false,
         }
     }
@@ -189,6 +194,7 @@ impl ClientError {
             | Self::Refused(_)
             | Self::Login { .. }
             | Self::Records { .. }
+            | Self::MustAbort(_)
             | Self::Invalid(_) => false,
         }
     }

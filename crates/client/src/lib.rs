@@ -6,9 +6,6 @@
 //! a group.
 //!
 //! Errors contain the request, the cause and a hint; see [`ClientError`].
-//!
-//! This crate does not replace the client library of your language. It has what Ottla's tools and
-//! brokers need: no transactions, no share groups, no plug-ins.
 
 #![doc = include_str!("../README.md")]
 
@@ -18,6 +15,7 @@ mod api;
 mod client;
 mod connection;
 mod consumer;
+mod coordinator;
 mod error;
 mod group;
 mod login;
@@ -26,6 +24,7 @@ mod partitioner;
 mod producer;
 mod reach;
 mod security;
+mod settings;
 mod tokens;
 mod tries;
 mod waits;
@@ -42,14 +41,17 @@ pub use admin::{
 pub use api::Request;
 pub use client::{Client, ClientOptions};
 pub use connection::{Connection, ConnectionOptions};
-pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, Ends};
+pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, Ends};
 pub use error::{ClientError, Refusal, hint};
-pub use group::{GroupConsumer, GroupOptions};
+pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol};
 pub use login::{KerberosLogin, Login, LoginError};
 pub use metadata::{ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use ottla_types::{HostPort, InvalidAddress};
 pub use partitioner::{partition_for_key, to_positive};
-pub use producer::{Acknowledged, Acks, Delivery, OutgoingRecord, Producer, ProducerOptions};
+pub use producer::{
+    Acknowledged, Acks, Delivery, OutgoingRecord, Producer, ProducerOptions, ProducerStats, Receipt,
+};
 pub use security::{Security, SecurityError, certificate_hint, identity_provider};
+pub use settings::{SettingError, Settings};
 pub use tokens::AccessTokens;
 pub use waits::{Waiting, Waits};

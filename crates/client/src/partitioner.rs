@@ -15,30 +15,6 @@ pub fn to_positive(hash: i32) -> u32 {
     hash.cast_unsigned() & i32::MAX.cast_unsigned()
 }
 
-/// Partitions for records without a key: stays on one partition for the size of a batch, then
-/// continues with the next (KIP-480, KIP-794).
-#[derive(Debug)]
-pub(crate) struct Sticky {
-    current: u32,
-    written: usize,
-    switch_bytes: usize,
-}
-
-impl Sticky {
-    pub(crate) fn new(start: u32, switch_bytes: usize) -> Self {
-        Self { current: start, written: 0, switch_bytes }
-    }
-
-    pub(crate) fn next(&mut self, record_bytes: usize, partitions: u32) -> PartitionIndex {
-        if self.switch_bytes <= self.written {
-            self.current = self.current.wrapping_add(1);
-            self.written = 0;
-        }
-        self.written = self.written.saturating_add(record_bytes.max(1));
-        PartitionIndex(self.current.checked_rem(partitions).unwrap_or(0))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,12 +29,5 @@ mod tests {
         }
         assert_eq!(to_positive(-973_932_308), 1_173_551_340);
         assert_eq!(partition_for_key(b"x", 0), PartitionIndex(0));
-    }
-
-    #[test]
-    fn records_without_a_key_stay_together_and_move_on() {
-        let mut sticky = Sticky::new(5, 100);
-        let taken: Vec<_> = (0..7).map(|_| sticky.next(40, 3).0).collect();
-        assert_eq!(taken, [2, 2, 2, 0, 0, 0, 1]);
     }
 }

@@ -1,512 +1,406 @@
 //! A producer, which collects the records of each partition in batches and sends them in order.
 //!
-//! Each partition has a task with at most one batch in flight, which preserves the order; the next
-//! batch is collected meanwhile. Producers are idempotent by default: a batch that is sent again
-//! after a lost response is written only once (KIP-98).
+//! The caller's task writes a record straight into its batch; one more task ([`sender`]) sends the batches. Producers
+//! are idempotent by default: a batch that is sent again after a lost response is written only once (KIP-98).
 
-use std::collections::HashMap;
-use std::future::Future;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+mod batch;
+mod lane;
+mod link;
+mod sender;
+mod transaction;
+mod values;
 
-use bytes::Bytes;
-use ottla_codec::{RecordData, Str};
-use ottla_protocol::{InitProducerIdRequest, ProduceRequest, ProduceResponse, produce_request};
-use ottla_record::{BatchBuilder, Compression, NewRecord};
-use ottla_types::{
-    ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, Timestamp,
-};
-use tokio::sync::{Mutex, mpsc, oneshot};
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ottla_record::NewRecord;
+use ottla_types::{ErrorCode, PartitionIndex, Timestamp};
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::admin::millis;
-use crate::client::{Client, partitions_there_are};
+use crate::client::{Client, Keeps, partitions_there_are};
+use crate::coordinator::Coordinator;
 use crate::error::{ClientError, Refusal};
-use crate::partitioner::{Sticky, partition_for_key};
-use crate::tries::{PAUSE_MAX, PAUSE_MIN};
-
-/// When a record counts as written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acks {
-    /// When it was sent: the broker does not answer.
-    None,
-    /// When the leader has it.
-    Leader,
-    /// When all in-sync replicas have it.
-    All,
-}
-
-impl Acks {
-    fn to_wire(self) -> i16 {
-        match self {
-            Self::None => 0,
-            Self::Leader => 1,
-            Self::All => -1,
-        }
-    }
-}
-
-/// Options of a producer.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ProducerOptions {
-    /// When a record counts as written.
-    pub acks: Acks,
-    /// Compression of batches.
-    pub compression: Compression,
-    /// Whether the broker ignores batches that are sent again; requires [`Acks::All`].
-    pub idempotent: bool,
-    /// Uncompressed size at which a batch is sent, in bytes.
-    pub batch_bytes: usize,
-    /// How long a batch waits for more records.
-    pub linger: Duration,
-    /// How long a record may be retried.
-    pub delivery_timeout: Duration,
-    /// Whether missing topics are created, if the broker allows it.
-    pub create_topics: bool,
-}
-
-impl Default for ProducerOptions {
-    fn default() -> Self {
-        Self {
-            acks: Acks::All,
-            compression: Compression::None,
-            idempotent: true,
-            batch_bytes: 128 << 10,
-            linger: Duration::from_millis(5),
-            delivery_timeout: Duration::from_secs(120),
-            create_topics: true,
-        }
-    }
-}
-
-/// A record to send.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OutgoingRecord {
-    /// Key; determines the partition unless that is set.
-    pub key: Option<Bytes>,
-    /// Value; `None` is a tombstone.
-    pub value: Option<Bytes>,
-    /// Headers, in order.
-    pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// Partition; if `None`, it depends on the key, or is chosen for a record without one.
-    pub partition: Option<PartitionIndex>,
-    /// Timestamp; `None` uses the clock.
-    pub timestamp: Option<Timestamp>,
-}
-
-impl OutgoingRecord {
-    fn len(&self) -> usize {
-        let headers: usize =
-            self.headers.iter().map(|(k, v)| k.len() + v.as_ref().map_or(0, Bytes::len) + 4).sum();
-        let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
-        length(&self.key) + length(&self.value) + headers + RECORD_OVERHEAD
-    }
-}
-
-/// Position of a record that was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Acknowledged {
-    /// Its partition.
-    pub partition: PartitionIndex,
-    /// Its offset; unknown with [`Acks::None`].
-    pub offset: Option<Offset>,
-}
-
-/// The result for one record.
-pub type Delivery = oneshot::Receiver<Result<Acknowledged, Arc<ClientError>>>;
+use crate::metadata::TopicMetadata;
+use crate::partitioner::partition_for_key;
+use crate::tries::{Passing, Tries};
+use batch::Waiter;
+use lane::{Lane, Ledger};
+use transaction::Transaction;
+pub use values::{
+    Acknowledged, Acks, Delivery, OutgoingRecord, ProducerOptions, ProducerStats, Receipt,
+};
 
 /// Sends records. Dropping it drops records that were not sent; see [`Producer::close`].
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
-    lanes: HashMap<(String, PartitionIndex), mpsc::Sender<Queued>>,
-    sticky: HashMap<String, Sticky>,
-    tasks: JoinSet<()>,
+    routes: Vec<Route>,
+    route_of: HashMap<Arc<str>, usize>,
+    last_route: usize,
+    /// Bytes since the sender last had a turn on this thread.
+    unyielded: usize,
+    /// Whether the last record has filled the buffer.
+    is_full: bool,
+    transaction: Transaction,
+    sender: JoinSet<()>,
 }
 
+/// The partitions of a topic.
 #[derive(Debug)]
+struct Route {
+    name: Arc<str>,
+    known: Arc<TopicMetadata>,
+    /// The lane of each partition that has had a record.
+    lanes: Vec<Option<usize>>,
+    /// Records without a key go to this partition until its batch is full or sent (KIP-480).
+    sticky: usize,
+}
+
 struct Shared {
     client: Client,
-    options: ProducerOptions,
-    identity: Mutex<Option<Identity>>,
+    options: Arc<ProducerOptions>,
+    coordinator: Option<Coordinator>,
+    receipts: Box<dyn Fn(&Receipt) + Send + Sync>,
+    state: Mutex<State>,
+    /// Wakes the sender.
+    work: Notify,
+    /// Wakes the program when batches have results.
+    progress: Notify,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Identity {
-    id: ProducerId,
-    epoch: ProducerEpoch,
-}
-
-#[derive(Debug)]
-struct Queued {
-    record: OutgoingRecord,
-    done: oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>,
+#[derive(Debug, Default)]
+struct State {
+    lanes: Vec<Lane>,
+    /// The lanes that have batches.
+    active: BTreeSet<usize>,
+    ledger: Ledger,
+    /// The program waits until the buffer holds at most so many bytes, so batches do not linger.
+    awaited: Option<usize>,
+    /// Topics whose metadata is too old.
+    outdated: Vec<Arc<str>>,
+    /// Whether the producer itself tells the coordinator about its partitions, as before KIP-890.
+    enlists: bool,
 }
 
 impl Producer {
     /// A producer for a cluster. Without [`Acks::All`] the option `idempotent` is ignored.
-    pub fn new(client: Client, mut options: ProducerOptions) -> Self {
+    pub fn new(client: Client, options: ProducerOptions) -> Self {
+        Self::with_receipts(client, options, |_| {})
+    }
+
+    /// As [`Self::new`]; `receipts` gets the result of each batch. No batch is sent while it runs.
+    pub fn with_receipts(
+        client: Client,
+        mut options: ProducerOptions,
+        receipts: impl Fn(&Receipt) + Send + Sync + 'static,
+    ) -> Self {
+        let id = options.transactional_id.as_deref();
+        let coordinator = id.map(|id| Coordinator::new(client.clone(), Keeps::Transactions, id));
+        if coordinator.is_some() {
+            (options.idempotent, options.acks) = (true, Acks::All);
+        }
         options.idempotent &= options.acks == Acks::All;
-        let shared = Shared { client, options, identity: Mutex::default() };
+        let most = if options.idempotent { REMEMBERED_BATCHES } else { usize::MAX };
+        options.in_flight_max = options.in_flight_max.clamp(1, most);
+        let shared = Shared {
+            client,
+            options: Arc::new(options),
+            coordinator,
+            receipts: Box::new(receipts),
+            state: Mutex::default(),
+            work: Notify::new(),
+            progress: Notify::new(),
+        };
         Self {
             shared: Arc::new(shared),
-            lanes: HashMap::new(),
-            sticky: HashMap::new(),
-            tasks: JoinSet::new(),
+            routes: Vec::new(),
+            route_of: HashMap::new(),
+            last_route: 0,
+            unyielded: 0,
+            is_full: false,
+            transaction: Transaction::default(),
+            sender: JoinSet::new(),
         }
     }
 
-    /// Queues a record; waits while the queue is full. Returns a future for the record's result.
+    /// Queues a record; waits while the buffer is full. Returns a future for the record's result. A cancelled call has
+    /// queued nothing.
     ///
     /// # Errors
-    /// When the topic or partition does not exist.
+    /// When the topic or partition does not exist, or a transaction cannot begin.
     pub async fn send(
         &mut self,
         topic: &str,
         record: OutgoingRecord,
     ) -> Result<Delivery, ClientError> {
-        let partition = self.place(topic, &record).await?;
-        let (done, delivery) = oneshot::channel();
-        let queued = Queued { record, done };
-        let lane = self.lane(topic, partition);
-        if let Err(mpsc::error::SendError(queued)) = lane.send(queued).await {
-            // A lane ends early only after a panic.
-            drop(queued);
-            return Err(ClientError::Invalid("the producer's task is gone".to_owned()));
+        if !self.is_ready(topic) {
+            Box::pin(self.get_ready(topic)).await?;
         }
+        let headers: Vec<_> =
+            record.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect();
+        let borrowed = NewRecord {
+            timestamp: record.timestamp.unwrap_or_else(now),
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &headers,
+        };
+        let (waiter, delivery) = oneshot::channel();
+        self.append(record.partition, &borrowed, 0, Some(waiter))?;
         Ok(delivery)
     }
 
-    /// Sends the queued records, waits for the responses, and ends.
-    pub async fn close(mut self) {
-        self.lanes.clear();
-        while self.tasks.join_next().await.is_some() {}
-    }
-
-    async fn place(
+    /// As [`Self::send`], without an allocation for the record. `tag` is any number; it comes back in the [`Receipt`] of
+    /// the record's batch ([`Self::with_receipts`]).
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn push(
         &mut self,
         topic: &str,
-        record: &OutgoingRecord,
-    ) -> Result<PartitionIndex, ClientError> {
-        let create = self.shared.options.create_topics;
-        let ask = || self.shared.client.shared_topic(topic, create);
-        // If no broker was ever reached, return the error at once.
-        let known = match self.lanes.is_empty() {
-            true => ask().await?,
-            false => self.shared.through_outage(ask).await?,
-        };
-        let count = u32::try_from(known.partitions.len()).unwrap_or(u32::MAX);
-        match (record.partition, &record.key) {
-            (Some(index), _) if known.partitions.iter().any(|one| one.index == index) => Ok(index),
-            (Some(index), _) => Err(Refusal {
-                what: format!("{topic}-{index}"),
-                code: ErrorCode::UnknownTopicOrPartition,
-                message: Some(partitions_there_are(topic, known.partitions.len())),
-            }
-            .into()),
-            (None, Some(key)) => Ok(partition_for_key(key, count)),
-            (None, None) => {
-                let switch = self.shared.options.batch_bytes;
-                let start = std::process::id();
-                let sticky = self.sticky.entry(topic.to_owned());
-                let sticky = sticky.or_insert_with(|| Sticky::new(start, switch));
-                // Choose only among partitions that have a leader.
-                let mut led = known.partitions.iter().filter(|one| one.leader.is_some());
-                let among = u32::try_from(led.clone().count()).unwrap_or(u32::MAX);
-                if among == 0 || among == count {
-                    return Ok(sticky.next(record.len(), count));
+        partition: Option<PartitionIndex>,
+        record: &NewRecord<'_>,
+        tag: u64,
+    ) -> Result<(), ClientError> {
+        if !self.is_ready(topic) {
+            Box::pin(self.get_ready(topic)).await?;
+        }
+        self.append(partition, record, tag, None)
+    }
+
+    /// Does now what the first record of a topic would wait for: metadata, connections, the producer's id.
+    ///
+    /// # Errors
+    /// When the topic does not exist, or no broker gives an id.
+    pub async fn prepare(&mut self, topic: &str) -> Result<(), ClientError> {
+        self.choose_route(topic).await?;
+        let known = self.shared.client.shared_topic(topic, false).await?;
+        for leader in known.partitions.iter().filter_map(|one| one.leader).collect::<BTreeSet<_>>()
+        {
+            // A leader that is away is waited for when there are records for it.
+            let _ = self.shared.client.node(leader).await;
+        }
+        self.identify().await
+    }
+
+    /// Sends the queued records at once, and waits until all have their results.
+    pub async fn flush(&mut self) {
+        self.drain_to(0).await;
+    }
+
+    /// Sends the queued records, waits for the responses, and ends. An open transaction stays open.
+    pub async fn close(mut self) {
+        self.flush().await;
+    }
+
+    /// What it has done so far.
+    pub fn stats(&self) -> ProducerStats {
+        self.shared.state().ledger.stats
+    }
+
+    /// Whether a record can be appended without waiting.
+    fn is_ready(&self, topic: &str) -> bool {
+        !self.is_full
+            && self.unyielded < YIELD_BYTES
+            && (self.shared.coordinator.is_none() || self.transaction.is_open())
+            && self.routes.get(self.last_route).is_some_and(|route| *route.name == *topic)
+    }
+
+    async fn get_ready(&mut self, topic: &str) -> Result<(), ClientError> {
+        if YIELD_BYTES <= self.unyielded {
+            // The runtime keeps a task that this one has woken for the same thread.
+            tokio::task::yield_now().await;
+            self.unyielded = 0;
+        }
+        if self.is_full {
+            // Waking up for each batch would cost more than filling it.
+            self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
+            self.is_full = false;
+        }
+        self.choose_route(topic).await?;
+        self.open_transaction().await
+    }
+
+    /// Waits until the buffer holds at most so many bytes. The delivery timeout bounds the wait.
+    async fn drain_to(&mut self, bytes: usize) {
+        while !self.sender.is_empty() {
+            {
+                let mut state = self.shared.state();
+                state.awaited = (bytes < state.ledger.stats.buffered_bytes).then_some(bytes);
+                if state.awaited.is_none() {
+                    return;
                 }
-                let place = usize::try_from(sticky.next(record.len(), among).0).unwrap_or_default();
-                Ok(led.nth(place).map_or(PartitionIndex(0), |one| one.index))
+            }
+            self.shared.work.notify_one();
+            tokio::select! {
+                () = self.shared.progress.notified() => {}
+                Some(Err(ended)) = self.sender.join_next() => {
+                    if let Ok(panic) = ended.try_into_panic() {
+                        std::panic::resume_unwind(panic);
+                    }
+                }
             }
         }
     }
 
-    fn lane(&mut self, topic: &str, partition: PartitionIndex) -> mpsc::Sender<Queued> {
-        let key = (topic.to_owned(), partition);
-        if let Some(lane) = self.lanes.get(&key) {
-            return lane.clone();
+    async fn choose_route(&mut self, topic: &str) -> Result<(), ClientError> {
+        if let Some(known) = self.route_of.get(topic) {
+            self.last_route = *known;
+            return Ok(());
         }
-        let (sender, queue) = mpsc::channel(QUEUED_MAX);
-        let lane = Lane {
-            shared: Arc::clone(&self.shared),
-            topic: topic.to_owned(),
-            partition,
-            sequence: Sequence::ZERO,
-            identity: None,
-            batch_bytes: self.shared.options.batch_bytes,
-            outlasted: false,
+        let Shared { client, options, .. } = &*self.shared;
+        let passing = Passing { missing: false, outage: !self.routes.is_empty() };
+        let mut tries = Tries::new(client, &format!("waiting for topic {topic}"), passing);
+        let known = loop {
+            match client.shared_topic(topic, options.create_topics).await {
+                Ok(known) => break known,
+                Err(error) => tries.again(error).await?,
+            }
         };
-        self.tasks.spawn(lane.run(queue));
-        self.lanes.insert(key, sender.clone());
-        sender
-    }
-}
-
-/// The task of one partition.
-struct Lane {
-    shared: Arc<Shared>,
-    topic: String,
-    partition: PartitionIndex,
-    sequence: Sequence,
-    /// The producer id and epoch that `sequence` belongs to.
-    identity: Option<Identity>,
-    /// Uncompressed size at which a batch is sent: lower than configured if the broker's limit is.
-    batch_bytes: usize,
-    /// Whether the last batch was given up after its timeout. The batches after it have waited as
-    /// long, and are tried only once.
-    outlasted: bool,
-}
-
-impl Lane {
-    async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
-        let mut held = None;
-        loop {
-            let first = match held.take() {
-                Some(first) => first,
-                None => match queue.recv().await {
-                    Some(first) => first,
-                    None => return,
-                },
-            };
-            let batch = self.collect(first, &mut queue, &mut held).await;
-            self.deliver(batch).await;
+        if self.routes.is_empty() {
+            self.sender.spawn(sender::run(Arc::clone(&self.shared)));
         }
+        let name: Arc<str> = Arc::from(topic);
+        self.last_route = self.routes.len();
+        self.route_of.insert(Arc::clone(&name), self.last_route);
+        let sticky = usize::from(u16::from_be_bytes(ottla_sys::random_bytes()));
+        self.routes.push(Route { name, lanes: vec![None; known.partitions.len()], known, sticky });
+        Ok(())
     }
 
-    /// Collects records until the batch is full, the linger time has passed, or the producer is
-    /// closed.
-    async fn collect(
-        &self,
-        first: Queued,
-        queue: &mut mpsc::Receiver<Queued>,
-        held: &mut Option<Queued>,
-    ) -> Vec<Queued> {
-        let deadline = Instant::now() + self.shared.options.linger;
-        let mut bytes = first.record.len();
-        let mut batch = vec![first];
-        while bytes < self.batch_bytes {
-            let next = match queue.try_recv() {
-                Ok(next) => Some(next),
-                Err(_) => tokio::time::timeout_at(deadline, queue.recv()).await.unwrap_or(None),
-            };
-            let Some(next) = next else { break };
-            bytes += next.record.len();
-            if self.batch_bytes < bytes {
-                *held = Some(next);
-                break;
-            }
-            batch.push(next);
-        }
-        batch
-    }
-
-    /// Sends a batch and reports the results of its records. If it is too large for the broker, it
-    /// is split into halves, in order, until only single records that are too large are refused.
-    async fn deliver(&mut self, batch: Vec<Queued>) {
-        let deadline = Instant::now() + self.shared.options.delivery_timeout;
-        let mut parts = vec![batch];
-        while let Some(mut part) = parts.pop() {
-            let result = self.send(&part, deadline).await;
-            if result.as_ref().is_err_and(is_too_large) && 1 < part.len() {
-                let bytes: usize = part.iter().map(|queued| queued.record.len()).sum();
-                // Use smaller batches from now on, because others would be refused too.
-                self.batch_bytes = self.batch_bytes.min(bytes.div_ceil(2)).max(1);
-                let rest = part.split_off(part.len() / 2);
-                parts.extend([rest, part]);
-                continue;
-            }
-            let result = result.map_err(Arc::new);
-            for (queued, at) in part.into_iter().zip(0_u64..) {
-                let fate = match &result {
-                    Ok(base) => Ok(Acknowledged {
-                        partition: self.partition,
-                        offset: base.map(|base| base.plus(at)),
-                    }),
-                    Err(error) => Err(Arc::clone(error)),
-                };
-                // The caller may have dropped the future for the result.
-                let _ = queued.done.send(fate);
-            }
-        }
-    }
-
-    /// Sends records as one batch until it is written, refused, or too late. Returns its first
-    /// offset.
-    async fn send(
+    fn append(
         &mut self,
-        batch: &[Queued],
-        deadline: Instant,
-    ) -> Result<Option<Offset>, ClientError> {
-        let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
-        let records = self.encode(batch).await?;
-        let what = format!("sending records to {}-{}", self.topic, self.partition);
-        let wait = self.shared.client.board().begin(&what, Instant::now());
-        let mut pause = PAUSE_MIN;
-        let mut last = None;
-        loop {
-            let tried = tokio::time::timeout_at(deadline, self.attempt(&records)).await;
-            let error = match tried {
-                Ok(Ok(base)) => {
-                    self.sequence = self.sequence.plus(count);
-                    self.outlasted = false;
-                    return Ok(base);
-                }
-                Ok(Err(error)) => error,
-                Err(_) => ClientError::TimedOut { what: what.clone(), last: last.take() },
-            };
-            // An earlier attempt was written, and its response was lost.
-            if error.code() == Some(ErrorCode::DuplicateSequenceNumber) {
-                self.sequence = self.sequence.plus(count);
-                return Ok(None);
+        partition: Option<PartitionIndex>,
+        record: &NewRecord<'_>,
+        tag: u64,
+        waiter: Option<Waiter>,
+    ) -> Result<(), ClientError> {
+        let shared = &*self.shared;
+        let route = self.routes.get_mut(self.last_route).expect("a route was chosen");
+        let bytes = record.encoded_len(0, 0) + DELTAS_MAX;
+        let mut state = shared.state();
+        let chosen = route.chosen(partition, record);
+        let last = route.lanes.get(chosen.unwrap_or(route.sticky)).copied().flatten();
+        let open = last.filter(|lane| state.lane(*lane).has_room(bytes));
+        let lane = match open {
+            Some(lane) => lane,
+            None => {
+                last.into_iter().for_each(|last| state.lane(last).close_batch());
+                route.refresh(&shared.client, &mut state);
+                let place = route.chosen(partition, record).unwrap_or_else(|| route.move_on());
+                route.lane_with_room(place, bytes, &mut state, &shared.options)?
             }
-            if is_too_large(&error) {
-                // The broker refused the batch before writing it, so its sequence numbers can be
-                // used again.
-                return Err(error);
-            }
-            self.shared.client.forget_topic(&self.topic);
-            let passes = error.is_retriable() || error.passes_at_a_leader();
-            if !passes || self.outlasted || deadline < Instant::now() + pause {
-                self.outlasted = passes;
-                // It is unknown whether the batch was written, so its sequence numbers cannot be
-                // used again: the next batch gets a new producer id or epoch.
-                *self.shared.identity.lock().await = None;
-                return Err(error);
-            }
-            wait.because(&error);
-            last = Some(Box::new(error));
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-    }
-
-    async fn encode(&mut self, batch: &[Queued]) -> Result<Bytes, ClientError> {
-        let options = &self.shared.options;
-        let mut builder = BatchBuilder::new(options.compression);
-        if options.idempotent {
-            let identity = self.shared.identity().await?;
-            if self.identity != Some(identity) {
-                self.identity = Some(identity);
-                self.sequence = Sequence::ZERO;
-            }
-            builder = builder.producer(identity.id, identity.epoch, self.sequence);
-        }
-        let now = now();
-        for Queued { record, .. } in batch {
-            let headers: Vec<(&[u8], Option<&[u8]>)> =
-                record.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect();
-            builder.push(&NewRecord {
-                timestamp: record.timestamp.unwrap_or(now),
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                headers: &headers,
-            });
-        }
-        builder.build().map_err(|error| ClientError::Records {
-            what: format!("batch for {}-{}", self.topic, self.partition),
-            reason: error.to_string(),
-        })
-    }
-
-    async fn attempt(&self, records: &Bytes) -> Result<Option<Offset>, ClientError> {
-        let client = &self.shared.client;
-        let options = &self.shared.options;
-        let connection = client.leader(&self.topic, self.partition).await?;
-        let timeout = client.options().connection.request_timeout;
-        let request = ProduceRequest {
-            acks: options.acks.to_wire(),
-            timeout_ms: millis(timeout),
-            topic_data: [produce_request::TopicProduceData {
-                name: Str::from(self.topic.as_str()),
-                partition_data: [produce_request::PartitionProduceData {
-                    index: self.partition.to_wire(),
-                    records: Some(RecordData::Bytes(records.clone())),
-                }]
-                .into(),
-                ..Default::default()
-            }]
-            .into(),
-            ..ProduceRequest::default()
         };
-        if options.acks == Acks::None {
-            connection.send_only(&request, NAMES_MAX).await?;
-            return Ok(None);
+        state.ledger.stats.buffered_bytes += state.lane(lane).push(record, tag, waiter);
+        self.is_full = shared.options.buffer_bytes <= state.ledger.stats.buffered_bytes;
+        drop(state);
+        self.unyielded += bytes;
+        self.transaction.note_part();
+        if open.is_none() {
+            shared.work.notify_one();
         }
-        let response = connection.send_capped(&request, NAMES_MAX, timeout).await?;
-        self.base_offset(&response)
+        Ok(())
+    }
+}
+
+impl Route {
+    /// The partition that the record or its key names.
+    fn chosen(&self, partition: Option<PartitionIndex>, record: &NewRecord<'_>) -> Option<usize> {
+        let count = u32::try_from(self.known.partitions.len()).unwrap_or(u32::MAX);
+        let index = partition.or_else(|| record.key.map(|key| partition_for_key(key, count)));
+        index.map(|index| index.0 as usize)
     }
 
-    fn base_offset(&self, response: &ProduceResponse) -> Result<Option<Offset>, ClientError> {
-        let what = || format!("{}-{}", self.topic, self.partition);
-        let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let answer = answers.next().ok_or_else(|| Refusal {
-            what: what(),
-            code: ErrorCode::UnknownServerError,
-            message: Some("the broker did not answer for it".to_owned()),
-        })?;
-        Refusal::check(answer.error_code, answer.error_message.as_deref(), what)?;
-        Ok(Offset::from_wire(answer.base_offset))
+    /// Takes what the client knows now. That is done once for each batch, and waits for nothing.
+    fn refresh(&mut self, client: &Client, state: &mut State) {
+        match client.known_topic(&self.name) {
+            Some((known, is_old)) => {
+                self.lanes.resize(self.lanes.len().max(known.partitions.len()), None);
+                self.known = known;
+                state.outdated.extend(is_old.then(|| Arc::clone(&self.name)));
+            }
+            None => state.outdated.push(Arc::clone(&self.name)),
+        }
+    }
+
+    /// Chooses the next partition that has a leader.
+    fn move_on(&mut self) -> usize {
+        let all = &self.known.partitions;
+        let mut places = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
+        let led =
+            places.clone().find(|place| all.get(*place).is_some_and(|one| one.leader.is_some()));
+        self.sticky = led.or_else(|| places.next()).unwrap_or_default();
+        self.sticky
+    }
+
+    fn lane_with_room(
+        &mut self,
+        place: usize,
+        bytes: usize,
+        state: &mut State,
+        options: &Arc<ProducerOptions>,
+    ) -> Result<usize, Refusal> {
+        let (Some(partition), Some(slot)) =
+            (self.known.partitions.get(place), self.lanes.get_mut(place))
+        else {
+            return Err(Refusal {
+                what: format!("{}-{place}", self.name),
+                code: ErrorCode::UnknownTopicOrPartition,
+                message: Some(partitions_there_are(&self.name, self.known.partitions.len())),
+            });
+        };
+        let now = Instant::now();
+        let number = *slot.get_or_insert_with(|| {
+            let mut lane =
+                Lane::new(Arc::clone(&self.name), partition.index, Arc::clone(options), now);
+            lane.leader = partition.leader;
+            state.lanes.push(lane);
+            state.lanes.len() - 1
+        });
+        state.active.insert(number);
+        let lane = state.lane(number);
+        if options.acks == Acks::None {
+            // No answer tells such a producer that the leader has changed.
+            lane.leader = partition.leader;
+        }
+        if !lane.has_room(bytes) {
+            lane.open_batch(now);
+        }
+        Ok(number)
+    }
+}
+
+impl State {
+    fn lane(&mut self, number: usize) -> &mut Lane {
+        self.lanes.get_mut(number).expect("lanes are never removed")
+    }
+
+    /// Visits the lanes that have batches.
+    fn each_active(&mut self, mut visit: impl FnMut(usize, &mut Lane, &mut Ledger)) {
+        self.active.retain(|number| {
+            let Some(lane) = self.lanes.get_mut(*number).filter(|lane| !lane.is_empty()) else {
+                return false;
+            };
+            visit(*number, lane, &mut self.ledger);
+            true
+        });
     }
 }
 
 impl Shared {
-    async fn identity(&self) -> Result<Identity, ClientError> {
-        let mut known = self.identity.lock().await;
-        if let Some(identity) = *known {
-            return Ok(identity);
-        }
-        let request =
-            InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
-        let ask = || async {
-            // Version 6 is for two-phase commit and not final (KIP-939).
-            let timeout = self.client.options().connection.request_timeout;
-            let connection = self.client.bootstrap().await?;
-            let response = connection.send_capped(&request, 5, timeout).await?;
-            let what = || "producer id".to_owned();
-            Refusal::check(response.error_code, None, what)?;
-            let id = ProducerId::from_wire(response.producer_id);
-            let epoch = ProducerEpoch::from_wire(response.producer_epoch);
-            id.zip(epoch).ok_or_else(|| {
-                let code = ErrorCode::InvalidProducerIdMapping;
-                Refusal { what: what(), code, message: None }.into()
-            })
-        };
-        let lasting = || self.client.retry("getting a producer id", true, ask);
-        let (id, epoch) = self.through_outage(lasting).await?;
-        Ok(*known.insert(Identity { id, epoch }))
-    }
-
-    /// Repeats a call while no broker can be reached, up to the delivery timeout, so that a
-    /// producer survives the restart of a broker.
-    async fn through_outage<T, F, W>(&self, call: F) -> Result<T, ClientError>
-    where
-        F: Fn() -> W,
-        W: Future<Output = Result<T, ClientError>>,
-    {
-        let deadline = Instant::now() + self.options.delivery_timeout;
-        let mut pause = PAUSE_MIN;
-        loop {
-            let error = match call().await {
-                Ok(done) => return Ok(done),
-                Err(error) => error,
-            };
-            if !error.is_outage() || deadline < Instant::now() + pause {
-                return Err(error);
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
+    fn state(&self) -> MutexGuard<'_, State> {
+        // A panic of the sender reaches the program when that next waits for it.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether the broker accepts only smaller batches, because of `max.message.bytes` or the segment
-/// size.
-fn is_too_large(error: &ClientError) -> bool {
-    matches!(error.code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared").field("options", &self.options).finish_non_exhaustive()
+    }
 }
 
 fn now() -> Timestamp {
@@ -514,9 +408,9 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Most records in the queue of a partition.
-const QUEUED_MAX: usize = 4096;
-/// Highest version of Produce that uses topic names instead of ids.
-const NAMES_MAX: i16 = 12;
-/// Approximate size of a record's length fields and deltas, in bytes.
-const RECORD_OVERHEAD: usize = 16;
+/// A leader recognises so many of a producer's last batches.
+const REMEMBERED_BATCHES: usize = 5;
+/// What the offset and the time of a record usually add to its size in a batch, at most, in bytes.
+const DELTAS_MAX: usize = 4;
+/// A caller that never has to wait lets other tasks run after so many bytes.
+const YIELD_BYTES: usize = 128 << 10;

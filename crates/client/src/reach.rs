@@ -12,12 +12,13 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 
-/// Purpose of a connection. A group member has its own, because JoinGroup may take a minute and
-/// blocks later responses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+/// Purpose of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
+    /// Shared by all users of the client.
     Any,
-    Membership,
+    /// A new one for the caller alone. Fetch and JoinGroup wait at the broker, and hold up later responses.
+    Waiting,
 }
 
 impl Client {
@@ -92,8 +93,7 @@ impl Client {
     /// An open connection to this address.
     fn open_to(&self, address: &HostPort) -> Option<Connection> {
         let state = self.state();
-        let any = state.nodes.iter().filter(|((_, purpose), _)| *purpose == Purpose::Any);
-        let mut all = any.map(|(_, open)| open).chain(&state.bootstrap);
+        let mut all = state.nodes.values().chain(&state.bootstrap);
         all.find(|open| open.address() == address && !open.is_closed()).cloned()
     }
 
@@ -119,8 +119,10 @@ impl Client {
         id: NodeId,
         purpose: Purpose,
     ) -> Result<Connection, ClientError> {
-        let key = (id, purpose);
-        if let Some(open) = self.state().nodes.get(&key).filter(|open| !open.is_closed()) {
+        let is_shared = purpose == Purpose::Any;
+        if let Some(open) =
+            self.state().nodes.get(&id).filter(|open| is_shared && !open.is_closed())
+        {
             return Ok(open.clone());
         }
         let known = self.state().addresses.get(&id).cloned();
@@ -136,7 +138,7 @@ impl Client {
                 })?
             }
         };
-        let open = self.open_to(&advertised).filter(|_| purpose == Purpose::Any);
+        let open = self.open_to(&advertised).filter(|_| is_shared);
         let connection = match open {
             Some(open) => open,
             None => match self.open(advertised.clone()).await {
@@ -146,7 +148,9 @@ impl Client {
         };
         let mut state = self.state();
         state.advertised_works = true;
-        state.nodes.insert(key, connection.clone());
+        if is_shared {
+            state.nodes.insert(id, connection.clone());
+        }
         Ok(connection)
     }
 

@@ -1,7 +1,7 @@
 //! Builds batches.
 
 use bytes::{Bytes, BytesMut};
-use ottla_codec::{Sink, Writer};
+use ottla_codec::{RecordData, Sink};
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::batch::crc_of;
@@ -19,13 +19,22 @@ use crate::record::NewRecord;
 pub struct BatchBuilder {
     settings: CompressionSettings,
     header: BatchHeader,
-    body: Writer,
+    buffer: Buffer,
     count: u32,
 }
+
+/// Room for the header and then the records, so that an uncompressed batch is built without a copy.
+#[derive(Debug)]
+struct Buffer(Vec<u8>);
 
 impl BatchBuilder {
     /// An empty batch at offset 0, with these compression settings.
     pub fn new(settings: impl Into<CompressionSettings>) -> Self {
+        Self::with_capacity(settings, CAPACITY_MIN)
+    }
+
+    /// As [`Self::new`], with memory for a batch of so many bytes before compression.
+    pub fn with_capacity(settings: impl Into<CompressionSettings>, bytes: usize) -> Self {
         let settings = settings.into();
         let header = BatchHeader {
             base_offset: Offset::ZERO,
@@ -41,7 +50,9 @@ impl BatchBuilder {
             base_sequence: None,
             record_count: 0,
         };
-        Self { settings, header, body: Writer::default(), count: 0 }
+        let mut buffer = Vec::with_capacity(bytes.max(HEADER_LEN));
+        buffer.resize(HEADER_LEN, 0);
+        Self { settings, header, buffer: Buffer(buffer), count: 0 }
     }
 
     /// Sets the offset of the first record.
@@ -108,7 +119,7 @@ impl BatchBuilder {
             self.header.max_timestamp = self.header.max_timestamp.max(record.timestamp);
         }
         let delta = record.timestamp.0.wrapping_sub(self.header.base_timestamp.0);
-        record.write(self.count, delta, &mut self.body);
+        record.write(self.count, delta, &mut self.buffer);
         self.count = self.count.saturating_add(1);
     }
 
@@ -124,7 +135,7 @@ impl BatchBuilder {
 
     /// Size of the batch in bytes if it were built now, without compression.
     pub fn uncompressed_len(&self) -> usize {
-        HEADER_LEN + self.body.len()
+        self.buffer.len()
     }
 
     /// Builds the batch.
@@ -141,23 +152,62 @@ impl BatchBuilder {
         }
         self.header.record_count = self.count;
         self.header.last_offset_delta = self.count - 1;
-        let body = self.body.into_bytes();
-        let packed = match self.settings.codec {
-            Compression::None => body,
-            _ => compress(self.settings, &body)?.into(),
-        };
-        join(self.header, &packed)
+        let Buffer(mut bytes) = self.buffer;
+        let (room, body) = bytes.split_at_mut(HEADER_LEN);
+        if self.settings.codec != Compression::None {
+            return join(self.header, &compress(self.settings, body)?);
+        }
+        room.copy_from_slice(&header_for(self.header, body)?);
+        Ok(bytes.into())
+    }
+}
+
+impl Sink for Buffer {
+    fn put(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    fn put_shared(&mut self, bytes: &Bytes) {
+        self.put(bytes);
+    }
+
+    fn put_records(&mut self, _: &RecordData) {
+        unreachable!("a record contains no batches");
+    }
+
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    // A record has six of these, most of them one byte long: too short for a call of memcpy.
+    fn put_base128(&mut self, mut value: u64) {
+        loop {
+            let [.., low] = value.to_be_bytes();
+            value >>= 7;
+            if value == 0 {
+                return self.0.push(low);
+            }
+            self.0.push(low | 0x80);
+        }
     }
 }
 
 /// Joins a header and a body; sets the header's length and checksum.
-pub(crate) fn join(mut header: BatchHeader, body: &[u8]) -> Result<Bytes, BuildError> {
+pub(crate) fn join(header: BatchHeader, body: &[u8]) -> Result<Bytes, BuildError> {
+    let header = header_for(header, body)?;
+    let mut batch = BytesMut::with_capacity(HEADER_LEN + body.len());
+    batch.extend_from_slice(&header);
+    batch.extend_from_slice(body);
+    Ok(batch.freeze())
+}
+
+fn header_for(mut header: BatchHeader, body: &[u8]) -> Result<[u8; HEADER_LEN], BuildError> {
     let total = HEADER_LEN + body.len();
     let length = i32::try_from(total - OVERHEAD).map_err(|_| BuildError::TooLarge(total))?;
     header.length = length.unsigned_abs();
     header.crc = crc_of(&header.encode(), body);
-    let mut batch = BytesMut::with_capacity(total);
-    batch.extend_from_slice(&header.encode());
-    batch.extend_from_slice(body);
-    Ok(batch.freeze())
+    Ok(header.encode())
 }
+
+/// Enough for a marker or one short record, in bytes.
+const CAPACITY_MIN: usize = 160;

@@ -4,29 +4,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_codec::Str;
-use ottla_protocol::{FetchRequest, FetchResponse, fetch_request, fetch_response};
+use ottla_protocol::{FetchResponse, fetch_response};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::records::read;
+use super::session::Wanted;
 use super::{ConsumedRecord, Consumer, Hindered, Partition, Position, State, look_up_once};
-use crate::admin::{OffsetSpec, millis};
+use crate::admin::OffsetSpec;
 use crate::client::partitions_there_are;
+use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::TopicMetadata;
+use crate::reach::Purpose;
 
 /// Result of a task.
 #[derive(Debug)]
 pub(super) enum Done {
-    Fetched { leader: NodeId, asked: Vec<Partition>, result: Result<FetchResponse, ClientError> },
-    Topic { name: Arc<str>, result: Result<TopicMetadata, ClientError> },
-    Offset { of: Partition, result: Result<Offset, ClientError> },
+    Fetched {
+        node: NodeId,
+        took: Duration,
+        result: Result<Box<(Connection, FetchResponse)>, ClientError>,
+    },
+    Topic {
+        name: Arc<str>,
+        result: Result<TopicMetadata, ClientError>,
+    },
+    Offset {
+        of: Partition,
+        result: Result<Offset, ClientError>,
+    },
 }
-
-/// Partitions and offsets of a fetch, ordered by topic.
-type Wanted = Vec<(Partition, Offset)>;
 
 impl Consumer {
     /// Starts all tasks that are due and not running.
@@ -48,9 +57,7 @@ impl Consumer {
             }
         }
         for (leader, wanted) in by_leader {
-            if self.busy.insert(leader) {
-                self.fetch(leader, wanted);
-            }
+            self.fetch(leader, wanted);
         }
         Ok(())
     }
@@ -75,7 +82,15 @@ impl Consumer {
             };
             match (at.state, partition.leader) {
                 (State::Ready, Some(leader)) => {
-                    by_leader.entry(leader).or_default().push((key, at.next));
+                    let near = at.replica.filter(|(_, until)| Instant::now() < *until);
+                    let node = near.map_or(leader, |(node, _)| node);
+                    let session = self.sessions.entry(node).or_default();
+                    if !session.is_busy {
+                        // In a session the broker does not repeat an end that has not moved.
+                        session.is_stale |=
+                            at.high_watermark.is_none() && session.asked.contains_key(&key);
+                        by_leader.entry(node).or_default().insert(key, at.next);
+                    }
                 }
                 (State::Ready, None) => {
                     let code = ErrorCode::LeaderNotAvailable;
@@ -111,11 +126,7 @@ impl Consumer {
     fn follow_growth(&mut self, topic: &Arc<str>, known: &TopicMetadata) {
         let Some(count) = self.followed.get_mut(topic) else { return };
         for partition in known.partitions.iter().skip(*count) {
-            let position = Position {
-                next: Offset::ZERO,
-                high_watermark: None,
-                state: State::Lost(OffsetSpec::Earliest),
-            };
+            let position = Position::new(Offset::ZERO, State::Lost(OffsetSpec::Earliest));
             self.positions.entry((Arc::clone(topic), partition.index)).or_insert(position);
         }
         *count = known.partitions.len();
@@ -152,43 +163,25 @@ impl Consumer {
         });
     }
 
-    fn fetch(&mut self, leader: NodeId, wanted: Wanted) {
+    fn fetch(&mut self, node: NodeId, wanted: Wanted) {
         let client = self.client.clone();
-        let request = self.request(&wanted);
+        let session = self.sessions.entry(node).or_default();
+        session.is_busy = true;
+        let open = session.connection.take().filter(|open| !open.is_closed());
+        let request = session.request(wanted, &self.options);
         let timeout = client.options().connection.request_timeout + self.options.max_wait;
-        let asked = wanted.into_iter().map(|(key, _)| key).collect();
         self.tasks.spawn(async move {
+            let begun = Instant::now();
             let result = async {
-                let connection = client.node(leader).await?;
-                connection.send_capped(&request, NAMES_MAX, timeout).await
+                let connection = match open {
+                    Some(open) => open,
+                    None => Box::pin(client.node_for(node, Purpose::Waiting)).await?,
+                };
+                let response = connection.send_capped(&request, NAMES_MAX, timeout).await?;
+                Ok(Box::new((connection, response)))
             };
-            Done::Fetched { leader, asked, result: result.await }
+            Done::Fetched { node, result: result.await, took: begun.elapsed() }
         });
-    }
-
-    fn request(&self, wanted: &Wanted) -> FetchRequest {
-        let mut topics: Vec<fetch_request::FetchTopic> = Vec::new();
-        for ((topic, index), next) in wanted {
-            if topics.last().is_none_or(|last| *last.topic != **topic) {
-                let topic = Str::from(&**topic);
-                topics.push(fetch_request::FetchTopic { topic, ..Default::default() });
-            }
-            let Some(last) = topics.last_mut() else { continue };
-            last.partitions.push(fetch_request::FetchPartition {
-                partition: index.to_wire(),
-                fetch_offset: next.to_wire(),
-                partition_max_bytes: wire(self.options.partition_max_bytes),
-                ..Default::default()
-            });
-        }
-        FetchRequest {
-            max_wait_ms: millis(self.options.max_wait),
-            min_bytes: wire(self.options.min_bytes),
-            max_bytes: wire(self.options.max_bytes),
-            isolation_level: i8::from(self.options.read_committed),
-            topics: topics.into(),
-            ..FetchRequest::default()
-        }
     }
 
     /// Handles the result of a task; returns records for a successful fetch.
@@ -197,11 +190,19 @@ impl Consumer {
         done: Done,
     ) -> Result<Option<Vec<ConsumedRecord>>, ClientError> {
         match done {
-            Done::Fetched { leader, asked, result } => {
-                self.busy.remove(&leader);
-                match result {
-                    Ok(response) => self.take(response).map(Some),
+            Done::Fetched { node, took, result } => {
+                let session = self.sessions.entry(node).or_default();
+                session.is_busy = false;
+                match result.map(|fetched| *fetched) {
+                    Ok((connection, response)) => {
+                        session.connection = Some(connection);
+                        session.answered(response.session_id);
+                        self.stats.fetches += 1;
+                        self.stats.fetch_time += took;
+                        self.take(node, response).map(Some)
+                    }
                     Err(error) => {
+                        let asked: Vec<_> = session.asked.keys().cloned().collect();
                         self.hinder(&asked, &error);
                         // The metadata of its topics is fetched again, which shows whether any
                         // broker can be reached.
@@ -217,10 +218,7 @@ impl Consumer {
             Done::Offset { of, result } => {
                 if let Some(position) = self.positions.get_mut(&of) {
                     match (&result, position.state) {
-                        (Ok(next), _) => {
-                            let (next, high_watermark) = (*next, None);
-                            *position = Position { next, high_watermark, state: State::Ready };
-                        }
+                        (Ok(next), _) => *position = Position::new(*next, State::Ready),
                         (Err(_), State::Sought(spec)) => position.state = State::Lost(spec),
                         (Err(_), _) => {}
                     }
@@ -264,8 +262,21 @@ impl Consumer {
 
     /// Returns the records of a response. A partition with an error keeps its position; the error
     /// is returned only if there are no records of other partitions.
-    fn take(&mut self, response: FetchResponse) -> Result<Vec<ConsumedRecord>, ClientError> {
-        Refusal::check(response.error_code, None, || "fetch".to_owned())?;
+    fn take(
+        &mut self,
+        node: NodeId,
+        response: FetchResponse,
+    ) -> Result<Vec<ConsumedRecord>, ClientError> {
+        if let Err(refusal) = Refusal::check(response.error_code, None, || "fetch".to_owned()) {
+            self.sessions.entry(node).or_default().is_stale = true;
+            let of_session =
+                [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
+            return if of_session.contains(&refusal.code) {
+                Ok(Vec::new())
+            } else {
+                Err(refusal.into())
+            };
+        }
         let (mut records, mut failure) = (Vec::new(), None);
         for topic in response.responses {
             let topic_name: Arc<str> = Arc::from(topic.topic.as_str());
@@ -274,11 +285,12 @@ impl Consumer {
                     continue;
                 };
                 let key = (Arc::clone(&topic_name), index);
-                if let Err(error) = self.take_partition(&key, partition, &mut records) {
+                if let Err(error) = self.take_partition(node, &key, partition, &mut records) {
                     failure.get_or_insert(error);
                 }
             }
         }
+        self.stats.records += records.len() as u64;
         match failure {
             Some(error) if records.is_empty() => Err(error),
             _ => Ok(records),
@@ -287,16 +299,30 @@ impl Consumer {
 
     fn take_partition(
         &mut self,
+        node: NodeId,
         key: &Partition,
         partition: fetch_response::PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
-        if !self.can_be_read(key, &partition)? {
+        // Meanwhile the partition may have been read from another broker.
+        let asked = self.sessions.get(&node).and_then(|session| session.asked.get(key));
+        let is_current = |at: &Position| at.state == State::Ready && Some(&at.next) == asked;
+        if !self.positions.get(key).is_some_and(is_current) || !self.can_be_read(key, &partition)? {
             return Ok(());
         }
         let Some(position) = self.positions.get_mut(key) else { return Ok(()) };
         position.high_watermark = Offset::from_wire(partition.high_watermark);
-        read(key, partition, &mut position.next, &self.options.decompress, records)
+        if let Some(near) = NodeId::from_wire(partition.preferred_read_replica) {
+            position.replica =
+                Some((near, Instant::now() + self.client.options().metadata_max_age));
+        }
+        self.stats.bytes += partition.records.as_ref().map_or(0, |it| it.len() as u64);
+        let before = records.len();
+        let read = read(key, partition, &mut position.next, &self.options.decompress, records);
+        if position.replica.is_some_and(|(near, _)| near == node) {
+            self.stats.records_from_followers += (records.len() - before) as u64;
+        }
+        read
     }
 
     /// Handles a partition's error; returns true if there may be records.
@@ -309,7 +335,10 @@ impl Consumer {
             self.unhinder(key);
             return Ok(true);
         };
+        let of_follower = self.positions.get_mut(key).and_then(|at| at.replica.take()).is_some();
         match (refusal.code, self.options.reset) {
+            // Only the leader knows for certain.
+            (ErrorCode::OffsetOutOfRange, _) if of_follower => Ok(false),
             (ErrorCode::OffsetOutOfRange, Some(spec)) => {
                 if let Some(position) = self.positions.get_mut(key) {
                     position.state = State::Lost(spec);
@@ -333,9 +362,10 @@ impl Consumer {
             if let Some(position) = self.positions.get_mut(key)
                 && position.state == State::Ready
             {
-                position.state = State::Stale;
+                (position.state, position.replica) = (State::Stale, None);
             }
         }
+        self.sessions.values_mut().for_each(|session| session.is_stale = true);
         self.client.ask_another();
         let Some(first) = partitions.first() else { return };
         let hindered = self.hindered.get_or_insert_with(|| {
@@ -358,8 +388,17 @@ impl Consumer {
 
     /// Cancels all tasks; their work is started again later.
     pub(super) fn forget_tasks(&mut self) {
+        // Otherwise assigning many partitions would take quadratic time.
+        if !self.tasks.is_empty() || self.hindered.is_some() {
+            self.restart_tasks();
+        }
+    }
+
+    pub(super) fn restart_tasks(&mut self) {
         self.tasks = JoinSet::new();
-        self.busy.clear();
+        for session in self.sessions.values_mut() {
+            session.is_stale |= std::mem::take(&mut session.is_busy);
+        }
         self.asked.clear();
         self.hindered = None;
         for position in self.positions.values_mut() {
@@ -372,10 +411,6 @@ impl Consumer {
 
 fn name((topic, index): &Partition) -> String {
     format!("{topic}-{index}")
-}
-
-fn wire(bytes: u32) -> i32 {
-    i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
 /// Highest version of Fetch that uses topic names instead of ids.

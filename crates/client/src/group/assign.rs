@@ -7,9 +7,11 @@ use bytes::Bytes;
 use ottla_codec::{Message, Reader, Sink, Str, Writer};
 use ottla_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
-    sync_group_request::SyncGroupRequestAssignment,
+    consumer_protocol_subscription, sync_group_request::SyncGroupRequestAssignment,
 };
 use ottla_types::PartitionIndex;
+
+use super::member::Partitions;
 
 /// Partitions of one member, by topic.
 pub(super) type Share = BTreeMap<String, Vec<PartitionIndex>>;
@@ -59,21 +61,59 @@ pub(super) fn encode_assignment(member: &str, topics: Share) -> SyncGroupRequest
     }
 }
 
-pub(super) fn subscribed(blob: &Bytes) -> Option<BTreeSet<String>> {
-    let mut reader = Reader::new(blob.clone());
-    let version = reader.i16("version").ok()?;
-    let version = version.min(ConsumerProtocolSubscription::VERSIONS.1);
-    let subscription = ConsumerProtocolSubscription::decode(&mut reader, version).ok()?;
-    Some(subscription.topics.iter().map(|topic| topic.as_str().to_owned()).collect())
+/// What a member says when it joins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Subscription {
+    pub(super) topics: BTreeSet<String>,
+    /// The partitions that it still reads, and the generation that gave them.
+    pub(super) owned: Partitions,
+    pub(super) generation: i32,
 }
 
-/// The subscription that a member sends when it joins.
-pub(super) fn subscription(topics: &[String]) -> Bytes {
-    let subscription = ConsumerProtocolSubscription {
-        topics: topics.iter().map(|topic| Str::from(topic.as_str())).collect(),
-        ..ConsumerProtocolSubscription::default()
-    };
-    blob(&subscription, SUBSCRIPTION_VERSION)
+impl Subscription {
+    pub(super) fn decode(blob: &Bytes) -> Option<Self> {
+        let mut reader = Reader::new(blob.clone());
+        let version = reader.i16("version").ok()?;
+        let version = version.min(ConsumerProtocolSubscription::VERSIONS.1);
+        let read = ConsumerProtocolSubscription::decode(&mut reader, version).ok()?;
+        let owned = read.owned_partitions.iter().flat_map(|it| {
+            let all = it.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
+            all.map(|index| (it.topic.as_str().to_owned(), index))
+        });
+        let topics = read.topics.iter().map(|topic| topic.as_str().to_owned()).collect();
+        Some(Self { topics, owned: owned.collect(), generation: read.generation_id })
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let owned = grouped(&self.owned).into_iter().map(|(topic, all)| {
+            consumer_protocol_subscription::TopicPartition {
+                topic: Str::from(topic.as_str()),
+                partitions: all.into_iter().map(PartitionIndex::to_wire).collect(),
+            }
+        });
+        let subscription = ConsumerProtocolSubscription {
+            topics: self.topics.iter().map(|topic| Str::from(topic.as_str())).collect(),
+            owned_partitions: owned.collect(),
+            generation_id: self.generation,
+            ..ConsumerProtocolSubscription::default()
+        };
+        blob(&subscription, SUBSCRIPTION_VERSION)
+    }
+}
+
+pub(super) fn grouped(partitions: &Partitions) -> Share {
+    let mut share = Share::new();
+    partitions
+        .iter()
+        .for_each(|(topic, index)| share.entry(topic.clone()).or_default().push(*index));
+    share
+}
+
+pub(super) fn flat(share: Share) -> Partitions {
+    share
+        .into_iter()
+        .flat_map(|(topic, all)| all.into_iter().map(move |index| (topic.clone(), index)))
+        .collect()
 }
 
 /// Encodes a message of the consumer protocol: its version, then the message.
@@ -87,7 +127,7 @@ fn blob<M: Message>(message: &M, version: i16) -> Bytes {
     }
 }
 
-const SUBSCRIPTION_VERSION: i16 = 1;
+const SUBSCRIPTION_VERSION: i16 = 2;
 const ASSIGNMENT_VERSION: i16 = 1;
 
 #[cfg(test)]
@@ -131,9 +171,14 @@ mod tests {
 
     #[test]
     fn a_subscription_comes_back_from_its_blob() {
-        let blob = subscription(&["b", "a"].map(str::to_owned));
-        assert_eq!(&blob[..8], [0, 1, 0, 0, 0, 2, 0, 1]);
-        assert_eq!(subscribed(&blob).unwrap(), ["a", "b"].map(str::to_owned).into());
-        assert_eq!(subscribed(&Bytes::from_static(b"\0")), None);
+        let topics = ["b", "a"].map(str::to_owned).into();
+        let said = Subscription {
+            topics,
+            owned: [("a".to_owned(), PartitionIndex(3))].into(),
+            generation: 4,
+        };
+        assert_eq!(&said.encode()[..8], [0, 2, 0, 0, 0, 2, 0, 1]);
+        assert_eq!(Subscription::decode(&said.encode()), Some(said));
+        assert_eq!(Subscription::decode(&Bytes::from_static(b"\0")), None);
     }
 }

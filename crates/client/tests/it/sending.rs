@@ -80,7 +80,7 @@ async fn a_batch_that_is_too_large_goes_in_halves_and_only_a_record_that_is_so_b
 }
 
 #[tokio::test]
-async fn what_waited_behind_a_batch_that_was_given_up_is_tried_once() {
+async fn what_waited_behind_a_batch_that_was_given_up_fails_with_its_error() {
     let tried = Arc::new(Mutex::new(Vec::new()));
     let log = Arc::clone(&tried);
     let world = world_at(|port| {
@@ -118,10 +118,13 @@ async fn what_waited_behind_a_batch_that_was_given_up_is_tried_once() {
         );
     }
     for delivery in sent {
-        assert!(in_time(delivery).await.unwrap().is_err());
+        assert_eq!(
+            in_time(delivery).await.unwrap().unwrap_err().code(),
+            Some(ErrorCode::KafkaStorageError)
+        );
     }
     in_time(producer.close()).await;
     let tried = tried.lock().unwrap();
     assert!(1 < tried.iter().filter(|length| **length == 1).count(), "{tried:?}");
-    assert!(tried.ends_with(&[1, 2, 3, 4]), "{tried:?}");
+    assert!(tried.is_sorted(), "{tried:?}");
 }

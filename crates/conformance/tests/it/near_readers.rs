@@ -125,6 +125,8 @@ fn a_consumer_reads_in_its_own_rack() -> Result<()> {
         (answer.high_watermark == 3 && !answer.records?.is_empty()).then_some(())
     })?;
 
+    crate::rust_client::reads_from_a_follower(first.bootstrap(), TOPIC, "b", 3)?;
+
     ensure!(delete_first(&mut leader)? == 1);
     let answer = fetch(&mut follower, 1)?;
     ensure!((answer.error_code, answer.log_start_offset) == (0, 1), "{answer:?}");

@@ -1,0 +1,123 @@
+//! A fetch session with one broker (KIP-227): a request names only the partitions that have changed since the last.
+
+use std::collections::BTreeMap;
+
+use ottla_codec::Str;
+use ottla_protocol::FetchRequest;
+use ottla_protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use ottla_types::Offset;
+
+use super::{ConsumerOptions, Partition};
+use crate::admin::millis;
+use crate::connection::Connection;
+
+/// Partitions of a fetch, with their offsets.
+pub(super) type Wanted = BTreeMap<Partition, Offset>;
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// `None` while a fetch has it.
+    pub(super) connection: Option<Connection>,
+    pub(super) is_busy: bool,
+    /// Whether the broker may know something else than `asked`, or must tell about every partition again.
+    pub(super) is_stale: bool,
+    pub(super) asked: Wanted,
+    /// 0 if the broker keeps no session.
+    id: i32,
+    epoch: i32,
+    full_fetches: usize,
+}
+
+impl Session {
+    pub(super) fn request(&mut self, wanted: Wanted, options: &ConsumerOptions) -> FetchRequest {
+        let is_full = std::mem::take(&mut self.is_stale) || self.id == 0;
+        let before = std::mem::replace(&mut self.asked, wanted);
+        // Epoch 0 also ends the old session.
+        self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
+        let mut request = FetchRequest {
+            max_wait_ms: millis(options.max_wait),
+            min_bytes: wire(options.min_bytes),
+            max_bytes: wire(options.max_bytes),
+            isolation_level: i8::from(options.read_committed),
+            session_id: self.id,
+            session_epoch: self.epoch,
+            rack_id: options.rack.as_deref().map(Str::from).unwrap_or_default(),
+            ..FetchRequest::default()
+        };
+        let mut changed: Vec<_> = self
+            .asked
+            .iter()
+            .filter(|(key, next)| is_full || before.get(key) != Some(next))
+            .collect();
+        if self.id == 0 {
+            // Without a session the broker fills a response from the front, so the partitions take turns there.
+            let turn = self.full_fetches.checked_rem(changed.len()).unwrap_or_default();
+            changed.rotate_left(turn);
+            self.full_fetches += 1;
+        }
+        for run in changed.chunk_by(|one, other| one.0.0 == other.0.0) {
+            let partitions = run.iter().map(|((_, index), next)| FetchPartition {
+                partition: index.to_wire(),
+                fetch_offset: next.to_wire(),
+                partition_max_bytes: wire(options.partition_max_bytes),
+                ..Default::default()
+            });
+            let topic = run.first().map(|((topic, _), _)| Str::from(&**topic)).unwrap_or_default();
+            request.topics.push(FetchTopic {
+                topic,
+                partitions: partitions.collect(),
+                ..Default::default()
+            });
+        }
+        for (topic, index) in before.keys().filter(|key| !is_full && !self.asked.contains_key(key))
+        {
+            let (topic, partitions) = (Str::from(&**topic), vec![index.to_wire()]);
+            request.forgotten_topics_data.push(ForgottenTopic {
+                topic,
+                partitions,
+                ..Default::default()
+            });
+        }
+        request
+    }
+
+    /// Takes the id from a response.
+    pub(super) fn answered(&mut self, id: i32) {
+        self.id = id;
+    }
+}
+
+fn wire(bytes: u32) -> i32 {
+    i32::try_from(bytes).unwrap_or(i32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::PartitionIndex;
+
+    use super::*;
+
+    fn ask(session: &mut Session, wanted: &[(u32, u64)]) -> String {
+        let wanted = wanted
+            .iter()
+            .map(|(index, next)| (("t".into(), PartitionIndex(*index)), Offset(*next)));
+        let request = session.request(wanted.collect(), &ConsumerOptions::default());
+        let named: Vec<_> =
+            request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
+        let forgotten: Vec<_> =
+            request.forgotten_topics_data.iter().flat_map(|it| &it.partitions).collect();
+        format!("{}/{} {named:?} {forgotten:?}", request.session_id, request.session_epoch)
+    }
+
+    #[test]
+    fn only_changes_are_sent_while_the_broker_keeps_the_session() {
+        let mut session = Session::default();
+        assert_eq!(ask(&mut session, &[(0, 5), (1, 5)]), "0/0 [0, 1] []");
+        assert_eq!(ask(&mut session, &[(0, 5), (1, 5)]), "0/0 [1, 0] []");
+        session.answered(7);
+        assert_eq!(ask(&mut session, &[(0, 5), (1, 6)]), "7/1 [1] []");
+        assert_eq!(ask(&mut session, &[(1, 6), (2, 0)]), "7/2 [2] [0]");
+        session.is_stale = true;
+        assert_eq!(ask(&mut session, &[(1, 6)]), "7/0 [1] []");
+    }
+}

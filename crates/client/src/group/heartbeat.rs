@@ -1,0 +1,103 @@
+//! The consumer group protocol (KIP-848): the coordinator assigns, and one request does everything.
+//!
+//! Every heartbeat is a full one, to which the coordinator answers with the assignment; so a lost response needs no care.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_protocol::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::consumer_group_heartbeat_request::TopicPartitions;
+use ottla_types::{PartitionIndex, Uuid};
+
+use super::assign::grouped;
+use super::member::{Member, Offsets, Partitions};
+use crate::admin::millis;
+use crate::error::ClientError;
+
+/// Ids of the assigned topics.
+pub(super) type TopicIds = BTreeMap<String, Uuid>;
+
+#[derive(Debug)]
+pub(super) struct Beat {
+    pub(super) interval: Duration,
+    pub(super) assigned: Option<(Partitions, TopicIds)>,
+}
+
+/// Tells the coordinator that the member has these partitions, and so has given up all others.
+pub(super) async fn beat(
+    member: &Member,
+    owned: Partitions,
+    mut ids: TopicIds,
+    unsaved: Offsets,
+) -> Result<Beat, ClientError> {
+    member.save(&unsaved).await?;
+    let owned = grouped(&owned).into_iter().filter_map(|(topic, all)| {
+        let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
+        Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
+    });
+    let request = ConsumerGroupHeartbeatRequest {
+        rack_id: member.rack.clone(),
+        rebalance_timeout_ms: millis(member.options.rebalance_timeout),
+        subscribed_topic_names: Some(
+            member.topics.iter().map(|it| Str::from(it.as_str())).collect(),
+        ),
+        subscribed_topic_regex: member.options.pattern.as_deref().map(Str::from),
+        topic_partitions: Some(owned.collect()),
+        ..request(member)
+    };
+    let response = member.coordinator.send(&request, i16::MAX).await?;
+    member.coordinator.check(response.error_code, response.error_message.as_deref())?;
+    member.known().generation = response.member_epoch;
+    let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+    let Some(assignment) = response.assignment else {
+        return Ok(Beat { interval, assigned: None });
+    };
+    let given: BTreeMap<_, _> =
+        assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
+    ids.retain(|_, id| given.contains_key(id));
+    if ids.len() < given.len() {
+        let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
+        let names = member.options.pattern.is_none().then_some(&names[..]);
+        // A topic that is still unknown then is looked for again after the next heartbeat.
+        let known = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
+        ids.extend(
+            known
+                .topics
+                .into_iter()
+                .filter(|it| given.contains_key(&it.id))
+                .map(|it| (it.name, it.id)),
+        );
+    }
+    let assigned = ids.iter().flat_map(|(topic, id)| {
+        let all =
+            given.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);
+        all.map(|index| (topic.clone(), index))
+    });
+    Ok(Beat { interval, assigned: Some((assigned.collect(), ids)) })
+}
+
+pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
+    let request = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..request(member) };
+    member.coordinator.send(&request, i16::MAX).await.map(drop)
+}
+
+fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
+    let mut known = member.known();
+    if known.id.is_empty() {
+        known.id = new_member_id();
+    }
+    let (member_id, member_epoch) = (known.id.clone(), known.generation);
+    ConsumerGroupHeartbeatRequest {
+        group_id: member.group(),
+        member_id,
+        member_epoch,
+        ..Default::default()
+    }
+}
+
+/// Members choose their own ids (KIP-1082).
+pub(crate) fn new_member_id() -> Str {
+    let half = || u64::from_be_bytes(ottla_sys::random_bytes());
+    Str::from(Uuid::from_parts(half(), half()).to_string().as_str())
+}

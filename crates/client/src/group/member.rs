@@ -1,0 +1,149 @@
+//! What the coordinator knows a member by, and the requests that both group protocols have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ottla_codec::Str;
+use ottla_protocol::OffsetCommitRequest;
+use ottla_protocol::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
+use regex::Regex;
+
+use super::GroupOptions;
+use crate::coordinator::Coordinator;
+use crate::error::ClientError;
+
+/// Next offsets by topic and partition.
+pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
+pub(super) type Partitions = BTreeSet<(String, PartitionIndex)>;
+
+/// Shared by a group consumer and its tasks.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) coordinator: Coordinator,
+    pub(super) topics: Vec<String>,
+    pub(super) options: GroupOptions,
+    pub(super) rack: Option<Str>,
+    known: Mutex<Known>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Known {
+    /// Empty before the first join.
+    pub(super) id: Str,
+    /// The generation of a classic group, or the member's epoch; 0 outside of the group.
+    pub(super) generation: i32,
+}
+
+impl Member {
+    pub(super) fn new(
+        coordinator: Coordinator,
+        topics: Vec<String>,
+        options: GroupOptions,
+        rack: Option<&str>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            coordinator,
+            topics,
+            options,
+            rack: rack.map(Str::from),
+            known: Mutex::default(),
+        })
+    }
+
+    pub(super) fn group(&self) -> Str {
+        Str::from(&*self.coordinator.key)
+    }
+
+    pub(super) fn known(&self) -> MutexGuard<'_, Known> {
+        // Both fields are replaced as a whole, so they are valid even after a panic.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The topics that it names, and those that match its pattern now.
+    pub(super) async fn subscribed(&self) -> Result<BTreeSet<String>, ClientError> {
+        let mut topics: BTreeSet<String> = self.topics.iter().cloned().collect();
+        if let Some(pattern) = &self.options.pattern {
+            let whole = Regex::new(&format!("^(?:{pattern})$"));
+            let whole = whole
+                .map_err(|error| ClientError::Invalid(format!("pattern {pattern}: {error}")))?;
+            let all = self.coordinator.client.metadata(None, false).await?.topics.into_iter();
+            topics.extend(
+                all.filter(|it| !it.internal && whole.is_match(&it.name)).map(|it| it.name),
+            );
+        }
+        Ok(topics)
+    }
+
+    pub(super) async fn commit(&self, offsets: &Offsets) -> Result<(), ClientError> {
+        let topics =
+            by_topic(offsets, |partition_index, committed_offset| OffsetCommitRequestPartition {
+                partition_index,
+                committed_offset,
+                committed_metadata: Some(Str::default()),
+                ..Default::default()
+            });
+        let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
+            name,
+            partitions,
+            ..Default::default()
+        });
+        let known = self.known().clone();
+        let request = OffsetCommitRequest {
+            group_id: self.group(),
+            generation_id_or_member_epoch: known.generation,
+            member_id: known.id,
+            topics: topics.collect(),
+            ..OffsetCommitRequest::default()
+        };
+        let response = self.coordinator.send(&request, crate::admin::OFFSETS_BY_NAME_MAX).await?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        // A topic that was deleted meanwhile has no offsets.
+        let gone = ErrorCode::UnknownTopicOrPartition.code();
+        for partition in partitions.filter(|one| one.error_code != gone) {
+            self.coordinator.check(partition.error_code, None)?;
+        }
+        Ok(())
+    }
+
+    /// Commits offsets of partitions that other members are about to get. If that fails, they read some records again.
+    pub(super) async fn save(&self, offsets: &Offsets) -> Result<(), ClientError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        self.commit(offsets).await.or_else(|error| if passes(&error) { Ok(()) } else { Err(error) })
+    }
+}
+
+/// Groups offsets as requests have them.
+pub(crate) fn by_topic<P>(
+    offsets: &Offsets,
+    partition: impl Fn(i32, i64) -> P,
+) -> impl Iterator<Item = (Str, Vec<P>)> {
+    let mut topics: BTreeMap<&str, Vec<P>> = BTreeMap::new();
+    for ((topic, index), next) in offsets {
+        topics.entry(topic).or_default().push(partition(index.to_wire(), next.to_wire()));
+    }
+    topics.into_iter().map(|(name, partitions)| (Str::from(name), partitions))
+}
+
+/// Whether the group has gone on without this member, and others may have its partitions.
+pub(super) fn is_fenced(error: &ClientError) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::IllegalGeneration
+                | ErrorCode::UnknownMemberId
+                | ErrorCode::FencedMemberEpoch
+        )
+    )
+}
+
+/// Whether an error only means that the group changes, or that the coordinator is away for a time.
+pub(super) fn passes(error: &ClientError) -> bool {
+    let changes =
+        matches!(error.code(), Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch));
+    changes || is_fenced(error) || error.passes_at_a_leader()
+}

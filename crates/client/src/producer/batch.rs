@@ -1,0 +1,148 @@
+//! One batch from its first record to its result.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_record::{Batch, BatchBuilder, Compression, DecompressLimits, NewRecord};
+use ottla_types::{ProducerEpoch, ProducerId, Sequence};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::Acknowledged;
+use crate::error::ClientError;
+
+/// Takes the result of one record.
+pub(super) type Waiter = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
+
+/// What brokers know an idempotent producer by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub(super) id: ProducerId,
+    pub(super) epoch: ProducerEpoch,
+}
+
+/// What a broker recognises a batch by that it has written before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    pub(super) identity: Identity,
+    pub(super) sequence: Sequence,
+    pub(super) is_transactional: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Pending {
+    /// Until the batch is first sent.
+    builder: Option<BatchBuilder>,
+    /// From then on.
+    pub(super) bytes: Bytes,
+    codec: Compression,
+    pub(super) stamp: Option<Stamp>,
+    pub(super) created: Instant,
+    /// Its share of the producer's buffer, in bytes.
+    pub(super) weight: usize,
+    pub(super) tags: Vec<u64>,
+    /// With the places of their records.
+    pub(super) waiters: Vec<(usize, Waiter)>,
+    /// The number of the request that carries it now.
+    pub(super) flight: Option<u64>,
+    /// An attempt may have written it.
+    pub(super) is_in_doubt: bool,
+    /// It takes no more records.
+    pub(super) is_closed: bool,
+}
+
+impl Pending {
+    /// An empty batch with memory for so many bytes and records.
+    pub(super) fn new(
+        codec: Compression,
+        (bytes, records): (usize, usize),
+        created: Instant,
+    ) -> Self {
+        Self {
+            builder: Some(BatchBuilder::with_capacity(codec, bytes)),
+            bytes: Bytes::new(),
+            codec,
+            stamp: None,
+            created,
+            weight: 0,
+            tags: Vec::with_capacity(records),
+            waiters: Vec::new(),
+            flight: None,
+            is_in_doubt: false,
+            is_closed: false,
+        }
+    }
+
+    /// Adds a record to an open batch; returns by how much its weight has grown.
+    pub(super) fn push(
+        &mut self,
+        record: &NewRecord<'_>,
+        tag: u64,
+        waiter: Option<Waiter>,
+    ) -> usize {
+        let builder = self.builder.as_mut().expect("an open batch was never sent");
+        builder.push(record);
+        if let Some(waiter) = waiter {
+            self.waiters.push((self.tags.len(), waiter));
+        }
+        self.tags.push(tag);
+        let weight = builder.uncompressed_len();
+        weight - std::mem::replace(&mut self.weight, weight)
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        u32::try_from(self.tags.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Compresses the records and writes the header, unless that is done.
+    pub(super) fn seal(&mut self) -> Result<(), ottla_record::BuildError> {
+        self.is_closed = true;
+        let Some(mut builder) = self.builder.take() else { return Ok(()) };
+        if let Some(Stamp { identity, sequence, is_transactional }) = self.stamp {
+            builder = builder.producer(identity.id, identity.epoch, sequence);
+            if is_transactional {
+                builder = builder.transactional();
+            }
+        }
+        self.bytes = builder.build()?;
+        Ok(())
+    }
+
+    /// Removes the stamp of a batch that no broker has.
+    pub(super) fn unstamp(&mut self) {
+        self.stamp = None;
+        if self.builder.is_none() {
+            self.builder = Some(self.rebuilt(0, self.tags.len()));
+        }
+    }
+
+    /// Keeps the first half of a batch that was sent, and returns the second. Each record keeps its sequence number.
+    pub(super) fn split(&mut self) -> Self {
+        let half = self.tags.len() / 2;
+        let mut second = Self::new(self.codec, (0, 0), self.created);
+        second.builder = Some(self.rebuilt(half, self.tags.len()));
+        self.builder = Some(self.rebuilt(0, half));
+        second.tags = self.tags.split_off(half);
+        let waiters = self.waiters.split_off(self.waiters.partition_point(|(at, _)| *at < half));
+        second.waiters = waiters.into_iter().map(|(at, waiter)| (at - half, waiter)).collect();
+        second.stamp =
+            self.stamp.map(|stamp| Stamp { sequence: stamp.sequence.plus(self.count()), ..stamp });
+        second.weight = self.weight / 2;
+        self.weight -= second.weight;
+        Self { is_closed: true, is_in_doubt: self.is_in_doubt, ..second }
+    }
+
+    fn rebuilt(&self, from: usize, to: usize) -> BatchBuilder {
+        let records = Batch::parse(self.bytes.clone())
+            .and_then(|it| it.records(&DecompressLimits::UNLIMITED));
+        let mut builder = BatchBuilder::new(self.codec);
+        for record in records.expect("this producer built the batch").flatten().take(to).skip(from)
+        {
+            let headers: Vec<_> =
+                record.headers.iter().map(|it| (&*it.key, it.value.as_deref())).collect();
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            builder.push(&NewRecord { timestamp: record.timestamp, key, value, headers: &headers });
+        }
+        builder
+    }
+}

@@ -1,0 +1,144 @@
+//! The Produce requests that are in flight to one broker, and what their responses say about each batch.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_codec::{RecordData, Str};
+use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::produce_response::PartitionProduceResponse;
+use ottla_protocol::{ProduceRequest, ProduceResponse};
+use ottla_types::{ErrorCode, NodeId, Offset};
+
+use super::lane::{Answer, Lane};
+use crate::connection::Connection;
+use crate::error::{ClientError, Refusal};
+
+/// There is no response with acks=0.
+type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
+
+#[derive(Default)]
+pub(super) struct Link {
+    pub(super) connection: Option<Connection>,
+    pub(super) is_connecting: bool,
+    /// The lanes that can send now, and whether one of them wants to.
+    pub(super) candidates: Vec<usize>,
+    pub(super) is_due: bool,
+    /// The lane that came last in the last request; those after it come first in the next.
+    pub(super) last_lane: usize,
+    flights: VecDeque<Flight>,
+}
+
+pub(super) struct Flight {
+    pub(super) number: u64,
+    pub(super) lanes: Vec<usize>,
+    call: Pin<Box<dyn Future<Output = Outcome> + Send>>,
+    outcome: Option<Outcome>,
+}
+
+impl Link {
+    pub(super) fn in_flight(&self) -> usize {
+        self.flights.len()
+    }
+
+    /// Sends a request with batches of these lanes, as soon as the link is polled.
+    pub(super) fn launch(
+        &mut self,
+        number: u64,
+        lanes: Vec<usize>,
+        request: ProduceRequest,
+        version_max: i16,
+    ) {
+        let connection = self.connection.clone().expect("batches are taken for a connected link");
+        let call = Box::pin(async move {
+            if request.acks == 0 {
+                connection.send_only(&request, version_max).await?;
+                return Ok(None);
+            }
+            let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+            let version = connection.version_of::<ProduceRequest>(version_max)?;
+            Ok(Some(connection.exchange(&request, version, timeout).await?))
+        });
+        self.flights.push_back(Flight { number, lanes, call, outcome: None });
+    }
+
+    /// Drives the requests, oldest first; returns whether the oldest has ended.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> bool {
+        for flight in self.flights.iter_mut().filter(|flight| flight.outcome.is_none()) {
+            if let Poll::Ready(outcome) = flight.call.as_mut().poll(context) {
+                flight.outcome = Some(outcome);
+            }
+        }
+        self.flights.front().is_some_and(|flight| flight.outcome.is_some())
+    }
+
+    /// The oldest request, if it has ended.
+    pub(super) fn landed(&mut self) -> Option<Flight> {
+        let mut flight = self.flights.pop_front_if(|flight| flight.outcome.is_some())?;
+        if let Some(Ok(Some(response))) = &mut flight.outcome {
+            response.responses.sort_unstable_by(|one, other| one.name.as_str().cmp(&other.name));
+            response
+                .responses
+                .iter_mut()
+                .for_each(|topic| topic.partition_responses.sort_unstable_by_key(|it| it.index));
+        }
+        Some(flight)
+    }
+}
+
+impl Flight {
+    /// The result for a lane's batch, and the new leader if the broker names one (KIP-951).
+    pub(super) fn answer(&self, lane: &Lane) -> (Answer, Option<NodeId>) {
+        let what = || format!("{}-{}", lane.topic, lane.partition);
+        let response = match &self.outcome {
+            Some(Ok(Some(response))) => response,
+            Some(Err(error)) => return (Err(Arc::clone(error)), None),
+            Some(Ok(None)) | None => return (Ok(None), None),
+        };
+        let Some(found) = find(response, lane) else {
+            let message = Some("the broker did not answer for it".to_owned());
+            return (
+                Err(Arc::new(
+                    Refusal { what: what(), code: ErrorCode::UnknownServerError, message }.into(),
+                )),
+                None,
+            );
+        };
+        match Refusal::check(found.error_code, found.error_message.as_deref(), what) {
+            Ok(()) => (Ok(Offset::from_wire(found.base_offset)), None),
+            Err(refusal) => {
+                (Err(Arc::new(refusal.into())), NodeId::from_wire(found.current_leader.leader_id))
+            }
+        }
+    }
+}
+
+fn find<'a>(response: &'a ProduceResponse, lane: &Lane) -> Option<&'a PartitionProduceResponse> {
+    let topic =
+        response.responses.binary_search_by(|topic| topic.name.as_str().cmp(&lane.topic)).ok()?;
+    let all = &response.responses.get(topic)?.partition_responses;
+    all.get(all.binary_search_by_key(&lane.partition.to_wire(), |one| one.index).ok()?)
+}
+
+/// Adds a lane's batch to a request, whose topics stay sorted.
+pub(super) fn add_batch(request: &mut ProduceRequest, lane: &Lane, batch: Bytes) {
+    let topics = &mut request.topic_data;
+    let at = topics.binary_search_by(|topic| topic.name.as_str().cmp(&lane.topic)).unwrap_or_else(
+        |at| {
+            topics.insert(
+                at,
+                TopicProduceData { name: Str::from(&*lane.topic), ..Default::default() },
+            );
+            at
+        },
+    );
+    if let Some(topic) = topics.get_mut(at) {
+        let records = Some(RecordData::Bytes(batch));
+        topic
+            .partition_data
+            .push(PartitionProduceData { index: lane.partition.to_wire(), records });
+    }
+}

@@ -1,0 +1,321 @@
+//! A producer's id and its transactions, in both of Kafka's protocols.
+//!
+//! With `transaction.version` 2 (KIP-890) leaders add their partitions to the transaction, and each transaction has a
+//! new epoch. Before that the producer adds them, and asks for a new epoch only after a failure (KIP-360).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_codec::Str;
+use ottla_protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use ottla_protocol::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use ottla_protocol::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
+    TxnOffsetCommitRequest,
+};
+use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
+
+use super::batch::Identity;
+use super::{Producer, Shared};
+use crate::admin::millis;
+use crate::client::Keeps;
+use crate::coordinator::Coordinator;
+use crate::error::{ClientError, Refusal};
+use crate::group::{GroupPosition, by_topic};
+
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    phase: Phase,
+    /// The coordinator of the group whose offsets were sent last.
+    group: Option<Coordinator>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    /// The coordinator has not given an id yet.
+    #[default]
+    Unknown,
+    Empty,
+    /// It has records or offsets.
+    Ongoing,
+    /// The coordinator may have got this decision, so no other can be made.
+    Ending {
+        commits: bool,
+    },
+}
+
+impl Transaction {
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.phase, Phase::Empty | Phase::Ongoing)
+    }
+
+    pub(super) fn note_part(&mut self) {
+        self.phase = Phase::Ongoing;
+    }
+}
+
+impl Producer {
+    /// Makes a group's offsets a part of the transaction, so that reading and writing take effect together.
+    ///
+    /// # Errors
+    /// When the group has rebalanced meanwhile, or its coordinator does not answer; the transaction must be aborted.
+    pub async fn send_offsets(&mut self, position: &GroupPosition) -> Result<(), ClientError> {
+        self.shared.coordinator()?;
+        self.open_transaction().await?;
+        if position.offsets.is_empty() {
+            return Ok(());
+        }
+        self.transaction.note_part();
+        let group = &mut self.transaction.group;
+        group.take_if(|known| known.key != position.group);
+        let group = group.get_or_insert_with(|| {
+            Coordinator::new(self.shared.client.clone(), Keeps::Groups, &position.group)
+        });
+        self.shared
+            .commit_offsets(group, position)
+            .await
+            .map_err(|error| self.shared.must_abort(error))
+    }
+
+    /// Commits all that was sent since the last transaction ended. The next record begins a new one.
+    ///
+    /// # Errors
+    /// [`ClientError::MustAbort`] when a part has failed: call [`Self::abort`]. After [`ClientError::TimedOut`] the outcome
+    /// is open: call this again. With other errors another producer has taken the id, and this one is of no use.
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        self.end(true).await
+    }
+
+    /// Takes back all that was sent since the last transaction ended.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn abort(&mut self) -> Result<(), ClientError> {
+        self.end(false).await
+    }
+
+    async fn end(&mut self, commits: bool) -> Result<(), ClientError> {
+        let shared = Arc::clone(&self.shared);
+        shared.coordinator()?;
+        match self.transaction.phase {
+            Phase::Unknown | Phase::Empty => return Ok(()),
+            Phase::Ending { commits: begun } if begun != commits => return Err(unfinished(begun)),
+            Phase::Ongoing | Phase::Ending { .. } => self.flush().await,
+        }
+        let failure = shared.state().ledger.failure.clone();
+        if let Some(failure) = failure.clone().filter(|_| commits) {
+            return Err(ClientError::MustAbort(failure));
+        }
+        self.transaction.phase = Phase::Ending { commits };
+        let identity = match shared.end_transaction(commits, failure.is_some()).await {
+            Err(error) if commits && error.code() == Some(ErrorCode::TransactionAbortable) => {
+                self.transaction.phase = Phase::Ongoing;
+                return Err(shared.must_abort(error));
+            }
+            ended => ended?,
+        };
+        let mut state = shared.state();
+        (state.ledger.identity, state.ledger.failure) = (Some(identity), None);
+        state.lanes.iter_mut().for_each(|lane| lane.is_enlisted = false);
+        self.transaction.phase = Phase::Empty;
+        Ok(())
+    }
+
+    pub(super) async fn open_transaction(&mut self) -> Result<(), ClientError> {
+        match self.transaction.phase {
+            Phase::Ending { commits } => Err(unfinished(commits)),
+            Phase::Unknown if self.shared.coordinator.is_some() => self.identify().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Gets an id, if one is needed and no record was sent yet.
+    pub(super) async fn identify(&mut self) -> Result<(), ClientError> {
+        if !self.shared.options.idempotent || self.transaction.phase != Phase::Unknown {
+            return Ok(());
+        }
+        let identity = self.shared.new_identity(None).await?;
+        if let Some(coordinator) = &self.shared.coordinator {
+            let connection = coordinator.connection().await?;
+            let mut features = connection.offered().finalized_features.iter();
+            self.shared.state().enlists =
+                !features.any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
+        }
+        self.shared.state().ledger.identity = Some(identity);
+        self.transaction.phase = Phase::Empty;
+        Ok(())
+    }
+}
+
+impl Shared {
+    fn coordinator(&self) -> Result<&Coordinator, ClientError> {
+        let none = || {
+            ClientError::Invalid("transactions need a producer with a transactional id".to_owned())
+        };
+        self.coordinator.as_ref().ok_or_else(none)
+    }
+
+    fn must_abort(&self, cause: ClientError) -> ClientError {
+        ClientError::MustAbort(Arc::clone(
+            self.state().ledger.failure.get_or_insert_with(|| Arc::new(cause)),
+        ))
+    }
+
+    /// The identity of the open transaction, and the highest version of EndTxn and TxnOffsetCommit in its protocol.
+    fn protocol(&self) -> (Identity, i16) {
+        let state = self.state();
+        (
+            state.ledger.identity.expect("an open transaction has an id"),
+            if state.enlists { ENLISTING } else { IMPLICIT },
+        )
+    }
+
+    pub(super) async fn new_identity(
+        &self,
+        old: Option<Identity>,
+    ) -> Result<Identity, ClientError> {
+        let request = InitProducerIdRequest {
+            transactional_id: self.options.transactional_id.as_deref().map(Str::from),
+            transaction_timeout_ms: millis(self.options.transaction_timeout),
+            producer_id: ProducerId::option_to_wire(old.map(|old| old.id)),
+            producer_epoch: ProducerEpoch::option_to_wire(old.map(|old| old.epoch)),
+            ..InitProducerIdRequest::default()
+        };
+        let what = || "producer id".to_owned();
+        let ask_any = || async {
+            let timeout = self.client.options().connection.request_timeout;
+            let response =
+                self.client.bootstrap().await?.send_capped(&request, INIT_MAX, timeout).await?;
+            Refusal::check(response.error_code, None, what)?;
+            Ok(response)
+        };
+        let response = match &self.coordinator {
+            Some(coordinator) => coordinator.insist(&request, INIT_MAX, |it| it.error_code).await?,
+            None => self.client.retry("getting a producer id", true, ask_any).await?,
+        };
+        let none = || {
+            Refusal { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
+                .into()
+        };
+        identity(response.producer_id, response.producer_epoch).ok_or_else(none)
+    }
+
+    pub(super) async fn enlist(
+        &self,
+        identity: Identity,
+        topics: BTreeMap<Arc<str>, Vec<i32>>,
+    ) -> Result<(), ClientError> {
+        let coordinator = self.coordinator()?;
+        let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
+            name: Str::from(&*name),
+            partitions,
+        });
+        let request = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: Str::from(&*coordinator.key),
+            v3_and_below_producer_id: identity.id.to_wire(),
+            v3_and_below_producer_epoch: identity.epoch.to_wire(),
+            v3_and_below_topics: topics.collect(),
+            ..Default::default()
+        };
+        // Later versions are for brokers.
+        let added = coordinator.insist(&request, 3, |response| {
+            let all = response
+                .results_by_topic_v3_and_below
+                .iter()
+                .flat_map(|it| &it.results_by_partition);
+            first_cause(all.map(|it| it.partition_error_code))
+        });
+        added.await.map(drop)
+    }
+
+    async fn commit_offsets(
+        &self,
+        group: &Coordinator,
+        position: &GroupPosition,
+    ) -> Result<(), ClientError> {
+        let (coordinator, (identity, version)) = (self.coordinator()?, self.protocol());
+        let add = AddOffsetsToTxnRequest {
+            transactional_id: Str::from(&*coordinator.key),
+            producer_id: identity.id.to_wire(),
+            producer_epoch: identity.epoch.to_wire(),
+            group_id: Str::from(&*group.key),
+        };
+        if version == ENLISTING {
+            coordinator.insist(&add, i16::MAX, |it| it.error_code).await?;
+        }
+        let topics = by_topic(&position.offsets, |partition_index, committed_offset| {
+            TxnOffsetCommitRequestPartition {
+                partition_index,
+                committed_offset,
+                ..Default::default()
+            }
+        });
+        let topics = topics.map(|(name, partitions)| TxnOffsetCommitRequestTopic {
+            name,
+            partitions,
+            ..Default::default()
+        });
+        let request = TxnOffsetCommitRequest {
+            transactional_id: add.transactional_id,
+            group_id: add.group_id,
+            producer_id: add.producer_id,
+            producer_epoch: add.producer_epoch,
+            generation_id_or_member_epoch: position.generation,
+            member_id: position.member_id.clone(),
+            group_instance_id: None,
+            topics: topics.collect(),
+        };
+        let committed = group.insist(&request, version, |response| {
+            first_cause(
+                response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
+            )
+        });
+        committed.await.map(drop)
+    }
+
+    /// Returns the identity of the next transaction.
+    async fn end_transaction(
+        &self,
+        committed: bool,
+        has_failed: bool,
+    ) -> Result<Identity, ClientError> {
+        let (coordinator, (old, version)) = (self.coordinator()?, self.protocol());
+        let request = EndTxnRequest {
+            transactional_id: Str::from(&*coordinator.key),
+            producer_id: old.id.to_wire(),
+            producer_epoch: old.epoch.to_wire(),
+            committed,
+        };
+        let ended = coordinator.insist(&request, version, |it| it.error_code).await;
+        if !has_failed || version == IMPLICIT {
+            return ended.map(|it| identity(it.producer_id, it.producer_epoch).unwrap_or(old));
+        }
+        match ended {
+            // The coordinator knows no transaction if its first partition could not be added.
+            Err(error) if error.code() != Some(ErrorCode::InvalidTxnState) => Err(error),
+            _ => self.new_identity(Some(old)).await,
+        }
+    }
+}
+
+fn identity(id: i64, epoch: i16) -> Option<Identity> {
+    Some(Identity { id: ProducerId::from_wire(id)?, epoch: ProducerEpoch::from_wire(epoch)? })
+}
+
+/// The error of the partition that made the others fail; 0 if none has failed.
+fn first_cause(codes: impl Iterator<Item = i16>) -> i16 {
+    let failed = codes.filter(|code| *code != 0);
+    failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or_default()
+}
+
+fn unfinished(commits: bool) -> ClientError {
+    let call = if commits { "commit" } else { "abort" };
+    ClientError::Invalid(format!("the outcome of the last {call} is unknown; call {call} again"))
+}
+
+/// Version 6 is for two-phase commit and not final (KIP-939).
+const INIT_MAX: i16 = 5;
+const ENLISTING: i16 = 4;
+const IMPLICIT: i16 = 5;

@@ -1,0 +1,242 @@
+//! All options of this client from the keys that Kafka's clients have.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::time::Duration;
+
+use ottla_record::Compression;
+use ottla_types::HostPort;
+
+use crate::{
+    Acks, ClientOptions, ConsumerOptions, GroupOptions, GroupProtocol, OffsetSpec, ProducerOptions,
+    Security, SecurityError,
+};
+
+/// Options of a client, its producers and its consumers.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Addresses, timeouts, encryption and login.
+    pub client: ClientOptions,
+    /// For producers.
+    pub producer: ProducerOptions,
+    /// For consumers.
+    pub consumer: ConsumerOptions,
+    /// For members of groups.
+    pub group: GroupOptions,
+}
+
+/// Why settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SettingError {
+    /// A key has a value that it does not take.
+    #[error("{key} is {value:?}, but takes {takes}")]
+    Value {
+        /// The key.
+        key: &'static str,
+        /// Its value.
+        value: String,
+        /// What it takes.
+        takes: &'static str,
+    },
+    /// Encryption or login.
+    #[error(transparent)]
+    Security(#[from] SecurityError),
+}
+
+/// Returns what the key takes if it does not take the text.
+type Setter = fn(&mut Settings, &str) -> Result<(), &'static str>;
+
+/// Applied in this order: some keys overrule, or must agree with, earlier ones.
+#[rustfmt::skip]
+const KEYS: &[(&str, Setter)] = &[
+    ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("host:port, or several"))),
+    ("client.id", |all, text| parsed(text).map(|it| all.client.connection.client_id = it)),
+    ("client.rack", |all, text| parsed(text).map(|it| all.consumer.rack = Some(it))),
+    ("request.timeout.ms", |all, text| millis(text).map(|it| all.client.connection.request_timeout = it)),
+    ("default.api.timeout.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
+    ("max.block.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
+    ("metadata.max.age.ms", |all, text| millis(text).map(|it| all.client.metadata_max_age = it)),
+    ("acks", |all, text| acks(text).map(|it| all.producer.acks = it)),
+    ("compression.type", |all, text| codec(text).map(|it| all.producer.compression = it)),
+    ("batch.size", |all, text| parsed(text).map(|it| all.producer.batch_bytes = it)),
+    ("linger.ms", |all, text| millis(text).map(|it| all.producer.linger = it)),
+    ("buffer.memory", |all, text| parsed(text).map(|it| all.producer.buffer_bytes = it)),
+    ("max.request.size", |all, text| parsed(text).map(|it| all.producer.request_bytes = it)),
+    ("max.in.flight.requests.per.connection", |all, text| parsed(text).map(|it| all.producer.in_flight_max = it)),
+    ("enable.idempotence", idempotence),
+    ("delivery.timeout.ms", |all, text| millis(text).map(|it| all.producer.delivery_timeout = it)),
+    ("transactional.id", |all, text| parsed(text).map(|it| all.producer.transactional_id = Some(it))),
+    ("transaction.timeout.ms", |all, text| millis(text).map(|it| all.producer.transaction_timeout = it)),
+    ("fetch.min.bytes", |all, text| parsed(text).map(|it| all.consumer.min_bytes = it)),
+    ("fetch.max.bytes", |all, text| parsed(text).map(|it| all.consumer.max_bytes = it)),
+    ("fetch.max.wait.ms", |all, text| millis(text).map(|it| all.consumer.max_wait = it)),
+    ("max.partition.fetch.bytes", |all, text| parsed(text).map(|it| all.consumer.partition_max_bytes = it)),
+    ("auto.offset.reset", |all, text| reset(text).map(|it| all.consumer.reset = it)),
+    ("isolation.level", |all, text| committed_only(text).map(|it| all.consumer.read_committed = it)),
+    ("session.timeout.ms", |all, text| millis(text).map(|it| all.group.session_timeout = it)),
+    ("heartbeat.interval.ms", |all, text| millis(text).map(|it| all.group.heartbeat_interval = it)),
+    ("max.poll.interval.ms", |all, text| millis(text).map(|it| all.group.rebalance_timeout = it)),
+    ("auto.commit.interval.ms", |all, text| millis(text).map(|it| all.group.commit_interval = Some(it))),
+    ("enable.auto.commit", |all, text| truth(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
+    ("partition.assignment.strategy", |all, text| assignor(text).map(|it| all.group.protocol = it)),
+    ("group.protocol", |all, text| protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
+];
+
+impl Settings {
+    /// The defaults of Kafka's Java client, and over them these keys. Other keys are ignored, as there; see
+    /// [`Self::knows`]. With `security.protocol` the keys of [`Security`] replace what `client` has.
+    ///
+    /// # Errors
+    /// The first key whose value cannot be used.
+    pub fn new(
+        client: ClientOptions,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<Self, SettingError> {
+        let producer = ProducerOptions {
+            batch_bytes: 16 << 10,
+            may_reorder: true,
+            ..ProducerOptions::default()
+        };
+        let mut all = Self {
+            client,
+            producer,
+            consumer: ConsumerOptions::default(),
+            group: GroupOptions::default(),
+        };
+        for (key, set) in KEYS {
+            let Some(value) = properties.get(*key) else { continue };
+            set(&mut all, value.trim()).map_err(|takes| SettingError::Value {
+                key,
+                value: value.clone(),
+                takes,
+            })?;
+        }
+        if properties.contains_key("security.protocol") {
+            Security::from_properties(properties)?.apply(&mut all.client.connection);
+        }
+        Ok(all)
+    }
+
+    /// The keys, without `ssl.*` and `sasl.*`.
+    pub fn keys() -> impl Iterator<Item = &'static str> {
+        KEYS.iter().map(|(key, _)| *key).chain(["security.protocol"])
+    }
+
+    /// Whether a key can have an effect.
+    pub fn knows(key: &str) -> bool {
+        key.starts_with("ssl.")
+            || key.starts_with("sasl.")
+            || Self::keys().any(|known| known == key)
+    }
+}
+
+fn parsed<T: FromStr>(text: &str) -> Result<T, &'static str> {
+    text.parse().or(Err("a whole number from 0 on"))
+}
+
+/// Java's `Long.MAX_VALUE` stands for "never", but cannot be added to a time.
+fn millis(text: &str) -> Result<Duration, &'static str> {
+    parsed(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
+}
+
+fn one_of<T: Copy>(text: &str, all: &[(&str, T)], takes: &'static str) -> Result<T, &'static str> {
+    all.iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(text))
+        .map(|(_, value)| *value)
+        .ok_or(takes)
+}
+
+fn truth(text: &str) -> Result<bool, &'static str> {
+    one_of(text, &[("true", true), ("false", false)], "true or false")
+}
+
+fn acks(text: &str) -> Result<Acks, &'static str> {
+    one_of(
+        text,
+        &[("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All), ("-1", Acks::All)],
+        "0, 1 or all",
+    )
+}
+
+fn codec(text: &str) -> Result<Compression, &'static str> {
+    Compression::from_name(&text.to_lowercase()).ok_or("none, gzip, snappy, lz4 or zstd")
+}
+
+fn idempotence(all: &mut Settings, text: &str) -> Result<(), &'static str> {
+    all.producer.idempotent = truth(text)?;
+    if all.producer.idempotent && all.producer.acks != Acks::All {
+        Err("true only with acks=all")
+    } else {
+        Ok(())
+    }
+}
+
+fn reset(text: &str) -> Result<Option<OffsetSpec>, &'static str> {
+    let all = [
+        ("earliest", Some(OffsetSpec::Earliest)),
+        ("latest", Some(OffsetSpec::Latest)),
+        ("none", None),
+    ];
+    one_of(text, &all, "earliest, latest or none")
+}
+
+fn committed_only(text: &str) -> Result<bool, &'static str> {
+    one_of(
+        text,
+        &[("read_committed", true), ("read_uncommitted", false)],
+        "read_committed or read_uncommitted",
+    )
+}
+
+/// The first of a list, by librdkafka's name or Java's class.
+fn assignor(text: &str) -> Result<GroupProtocol, &'static str> {
+    let (eager, sticky) = (GroupProtocol::Eager, GroupProtocol::Cooperative);
+    let all = [
+        ("range", eager),
+        ("RangeAssignor", eager),
+        ("cooperative-sticky", sticky),
+        ("CooperativeStickyAssignor", sticky),
+    ];
+    let first = text.split(',').next().and_then(|class| class.trim().rsplit('.').next());
+    one_of(first.unwrap_or(text), &all, "range or cooperative-sticky")
+}
+
+fn protocol(text: &str, classic: GroupProtocol) -> Result<GroupProtocol, &'static str> {
+    one_of(
+        text,
+        &[("classic", classic), ("consumer", GroupProtocol::Consumer)],
+        "classic or consumer",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Settings, String> {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Settings::new(ClientOptions::new(Vec::new()), &properties)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn keys_mean_what_they_mean_to_java() {
+        let sticky = "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
+        let all = read(&format!(
+            "{sticky} group.protocol=CLASSIC enable.auto.commit=false auto.commit.interval.ms=7"
+        ))
+        .unwrap();
+        assert_eq!(
+            (all.group.protocol, all.group.commit_interval),
+            (GroupProtocol::Cooperative, None)
+        );
+        assert_eq!(read("compression.type=none unknown=1").unwrap().producer.batch_bytes, 16384);
+        assert_eq!(read("acks=2").unwrap_err(), "acks is \"2\", but takes 0, 1 or all");
+        assert!(
+            read("acks=1 enable.idempotence=true").unwrap_err().ends_with("only with acks=all")
+        );
+    }
+}
