@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::commands::{
     acl::AclCommand, broker::BrokerCommand, client::ClientCommand, cluster::ClusterCommand,
     config::ConfigCommand, consume::ConsumeArgs, doctor::DoctorArgs, generate::GenerateCommand,
-    group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs, log::LogCommand,
+    group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs, load::LoadCommand, log::LogCommand,
     metadata::MetadataCommand, metrics::MetricsCommand, partition::PartitionCommand,
     produce::ProduceArgs, quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand,
     top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
@@ -130,6 +130,9 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Prints records
     Consume(ConsumeArgs),
+    /// Loads any Kafka cluster and checks what it kept: run, producer, consumer, e2e
+    #[command(subcommand)]
+    Load(LoadCommand),
     /// Consumer groups: list, describe, history, reset-offsets, delete
     #[command(subcommand)]
     Group(GroupCommand),

@@ -11,6 +11,14 @@ use crate::exit::Failure;
 
 /// A client for the brokers that the arguments name.
 pub(crate) fn client(args: &ConnectionArgs) -> Result<Client, Failure> {
+    let client = Client::new(options(args)?);
+    if !args.quiet {
+        report_waits(&client);
+    }
+    Ok(client)
+}
+
+pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     let bootstrap = HostPort::parse_list(&args.brokers).map_err(|error| {
         Failure::usage(error.to_string()).with_hint("Brokers come from -b or OTTLA_BROKERS.")
     })?;
@@ -25,11 +33,7 @@ pub(crate) fn client(args: &ConnectionArgs) -> Result<Client, Failure> {
     if let Some(path) = &args.command_config {
         security(path)?.apply(&mut options.connection);
     }
-    let client = Client::new(options);
-    if !args.quiet {
-        report_waits(&client);
-    }
-    Ok(client)
+    Ok(options)
 }
 
 /// Encryption and login from a file with settings of a client.

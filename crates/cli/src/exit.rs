@@ -27,6 +27,18 @@ pub enum Exit {
     Conflict = 7,
     /// A check found something unhealthy.
     Unhealthy = 10,
+    /// A threshold of a load is crossed. This and the next five are k6's.
+    Thresholds = 99,
+    /// A load was not ready in time.
+    SetupTimeout = 100,
+    /// Its topics were not deleted in time.
+    TeardownTimeout = 101,
+    /// Its file is wrong.
+    InvalidLoad = 104,
+    /// It was interrupted.
+    LoadInterrupted = 105,
+    /// Its setup, a fault or an output has failed.
+    LoadFailed = 107,
     /// Interrupted by Ctrl-C, or told to end (SIGTERM).
     Interrupted = 130,
 }

@@ -47,6 +47,7 @@ impl Cli {
         if of_server {
             arguments.insert(1, OsString::from("server"));
         }
+        commands::load::shield_flags_of_tools(&mut arguments);
         let mut command = Self::command();
         let mut matches = command.try_get_matches_from_mut(arguments)?;
         let given = matches.value_source("brokers") != Some(ValueSource::DefaultValue);
@@ -105,6 +106,7 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Some(Command::Produce(args)) => commands::produce::run(args, connection, terminal).await,
         Some(Command::Consume(args)) => commands::consume::run(args, connection, terminal).await,
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
+        Some(Command::Load(command)) => commands::load::run(command, connection, terminal).await,
         Some(Command::Txn(command)) => commands::txn::run(command, connection, terminal).await,
         Some(Command::Config(command)) => {
             commands::config::run(command, connection, terminal).await

@@ -83,6 +83,11 @@ impl Terminal {
         !self.quiet && io::stderr().is_terminal()
     }
 
+    /// Whether results may have colour.
+    pub(crate) fn colors_results(&self) -> bool {
+        self.color && io::stdout().is_terminal()
+    }
+
     /// A progress bar in the form of indicatif's template; hidden if none is to be shown.
     pub(crate) fn progress(&self, total: u64, template: &str) -> ProgressBar {
         if !self.shows_progress() {

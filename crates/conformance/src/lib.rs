@@ -6,6 +6,7 @@
 //! internals.
 #![allow(clippy::indexing_slicing, reason = "a missing field of an answer is a failed test")]
 
+mod bug;
 mod dialogue;
 mod driver;
 pub mod dynamic;
@@ -20,6 +21,7 @@ mod setup;
 pub mod stuck;
 mod tools;
 
+pub use bug::Bug;
 pub use dialogue::Dialogue;
 pub use driver::{Driver, Refused};
 pub use honest::Honest;

@@ -18,6 +18,8 @@ use ottla_protocol::{
     ProduceResponse,
 };
 
+use crate::bug::{Bug, Bugged};
+
 /// The longest wait for the answer to a held request after its release.
 const LIMIT: Duration = Duration::from_secs(40);
 
@@ -35,6 +37,7 @@ struct Shared {
     traps: Mutex<Vec<(ApiKey, Sender<Held>)>>,
     /// Kinds of answers of which every n-th is dropped: n, and the number of answers so far.
     lost: Mutex<BTreeMap<ApiKey, (u32, u32)>>,
+    bug: Mutex<Option<Bugged>>,
     cut: Mutex<bool>,
     healed: Condvar,
 }
@@ -93,6 +96,11 @@ impl Proxy {
     /// Drops one in `one_in` answers of this kind, and closes the connection.
     pub fn lose_answers(&self, api: ApiKey, one_in: u32) {
         lock(&self.shared.lost).insert(api, (one_in, 0));
+    }
+
+    /// Makes the brokers seem to have a bug, which shows once, after so many Produce requests.
+    pub fn plant(&self, bug: Bug, after: u32) {
+        *lock(&self.shared.bug) = Some(Bugged::new(bug, after));
     }
 
     /// Blocks all traffic in both directions without closing connections.
@@ -182,6 +190,11 @@ fn requests(
             // The client waits for an answer until it closes the connection.
             std::io::copy(near, &mut std::io::sink())?;
             return Ok(());
+        }
+        if let Some(bugged) = lock(&shared.bug).as_mut().filter(|_| api == ApiKey::Produce) {
+            let answer = bugged.produce(broker, frame, version)?;
+            near.write_all(&answer)?;
+            continue;
         }
         lock(asked).insert(correlation, (api, version));
         shared.pass();

@@ -18,6 +18,8 @@ pub(crate) enum Value {
     Text,
     /// A number of Java's `Integer`.
     Number,
+    /// One text or more.
+    Texts,
 }
 
 /// One argument.
@@ -122,6 +124,13 @@ impl Grammar {
         let mut read = Words::default();
         let rest = self.level(&self.tool, words, &mut read)?;
         let tool = |message: &str| Err(self.wrong(&self.tool, message.to_owned()));
+        if self.commands.is_empty() {
+            return if rest.is_empty() {
+                self.complete(&self.tool, &read).map(|()| read)
+            } else {
+                tool(&unrecognized(rest))
+            };
+        }
         let Some((first, rest)) = rest.split_first() else { return tool("too few arguments") };
         if first == "--" {
             return match rest {
@@ -245,6 +254,12 @@ impl Grammar {
             _ => return wrong(format!("argument {}: expected one argument", shown(argument))),
         };
         self.take(level, argument, value, read)?;
+        let more = rest
+            .iter()
+            .take_while(|word| argument.value == Value::Texts && !is_option(word))
+            .count();
+        let (more, rest) = rest.split_at(more);
+        more.iter().try_for_each(|value| self.take(level, argument, value, read))?;
         Ok(rest)
     }
 
@@ -318,7 +333,7 @@ impl Grammar {
             let text = if argument.required { text } else { format!("[{text}]") };
             let _ = write!(line, " {text}");
         }
-        if self.is_tool(level) {
+        if self.is_tool(level) && !self.commands.is_empty() {
             let names: Vec<_> = self.commands.iter().map(|command| command.name).collect();
             let _ = write!(line, " {{{}}} ...", names.join(","));
         }

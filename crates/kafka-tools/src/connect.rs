@@ -5,7 +5,9 @@
 use std::fs;
 use std::time::Duration;
 
-use ottla_client::{Admin, Client, ClientOptions, ClusterDescription, HostPort, Node, Security};
+use ottla_client::{
+    Admin, Client, ClientOptions, ClusterDescription, HostPort, Node, Security, Settings,
+};
 use ottla_console::{METADATA_MAX_AGE, report_waits, start_patience};
 use ottla_protocol::ApiKey;
 use ottla_types::ErrorCode;
@@ -83,6 +85,19 @@ impl Properties {
 /// A client for these brokers.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
     options(bootstrap, properties, id).map(connected)
+}
+
+/// As [`client`], with the options of its producers and consumers.
+pub(crate) fn client_and_settings(
+    properties: &Properties,
+    id: &str,
+) -> ToolResult<(Client, Settings)> {
+    let options = options(properties.get("bootstrap.servers").unwrap_or_default(), properties, id)?;
+    let keys = properties.entries().map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let settings = Settings::new(options, &keys.collect()).map_err(|error| {
+        EarlyExit::Exception { class: CONFIG_EXCEPTION.to_owned(), message: error.to_string() }
+    })?;
+    Ok((connected(settings.client.clone()), settings))
 }
 
 fn connected(options: ClientOptions) -> Client {

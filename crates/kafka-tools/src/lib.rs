@@ -16,6 +16,7 @@ mod java;
 mod java_time;
 mod joptsimple;
 mod json_file;
+mod latencies;
 mod missing_topics;
 mod output;
 mod tools;
@@ -86,10 +87,23 @@ pub enum Tool {
     StreamsApplicationReset,
     /// `kafka-transactions`
     Transactions,
+    /// `kafka-producer-perf-test`, `kafka-consumer-perf-test` or `kafka-e2e-latency`
+    Measure(Measure),
+}
+
+/// A tool of Kafka's that measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// `kafka-producer-perf-test`
+    Producer,
+    /// `kafka-consumer-perf-test`
+    Consumer,
+    /// `kafka-e2e-latency`
+    EndToEnd,
 }
 
 /// The tools and their names; a link may end in `.sh`.
-const TOOLS: [(&str, Tool); 27] = [
+const TOOLS: [(&str, Tool); 30] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
     ("kafka-client-metrics", Tool::ClientMetrics),
@@ -98,9 +112,11 @@ const TOOLS: [(&str, Tool); 27] = [
     ("kafka-console-consumer", Tool::ConsoleConsumer),
     ("kafka-console-producer", Tool::ConsoleProducer),
     ("kafka-consumer-groups", Tool::ConsumerGroups),
+    ("kafka-consumer-perf-test", Tool::Measure(Measure::Consumer)),
     ("kafka-delegation-tokens", Tool::DelegationTokens),
     ("kafka-delete-records", Tool::DeleteRecords),
     ("kafka-dump-log", Tool::DumpLog),
+    ("kafka-e2e-latency", Tool::Measure(Measure::EndToEnd)),
     ("kafka-features", Tool::Features),
     ("kafka-get-offsets", Tool::GetOffsets),
     ("kafka-groups", Tool::Groups),
@@ -109,6 +125,7 @@ const TOOLS: [(&str, Tool); 27] = [
     ("kafka-log-dirs", Tool::LogDirs),
     ("kafka-metadata-quorum", Tool::MetadataQuorum),
     ("kafka-metadata-shell", Tool::MetadataShell),
+    ("kafka-producer-perf-test", Tool::Measure(Measure::Producer)),
     ("kafka-reassign-partitions", Tool::ReassignPartitions),
     ("kafka-replica-verification", Tool::ReplicaVerification),
     ("kafka-server-start", Tool::ServerStart),
@@ -120,11 +137,8 @@ const TOOLS: [(&str, Tool); 27] = [
 ];
 
 /// Kafka's scripts that are not supported.
-const UNSUPPORTED: [&str; 9] = [
+const UNSUPPORTED: [&str; 6] = [
     "kafka-console-share-consumer",
-    "kafka-consumer-perf-test",
-    "kafka-e2e-latency",
-    "kafka-producer-perf-test",
     "kafka-share-consumer-perf-test",
     "kafka-share-groups",
     "kafka-streams-groups",
@@ -162,6 +176,14 @@ impl Tool {
         let arguments: Vec<String> =
             arguments.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
         let (options, result) = tools::run(self, &arguments, disk).await;
+        exit_code(options, result)
+    }
+}
+
+impl Measure {
+    /// As [`Tool::run`].
+    pub async fn run(self, arguments: &[String]) -> u8 {
+        let (options, result) = tools::measure(self, arguments).await;
         exit_code(options, result)
     }
 }

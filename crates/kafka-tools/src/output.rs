@@ -48,3 +48,12 @@ pub(crate) fn print_tabbed<const N: usize>(
         );
     }
 }
+
+/// Prints totals of a client as `--print-metrics` does.
+pub(crate) fn print_metrics(group: &str, client_id: &str, all: &[(&str, u64)]) {
+    let named = |name| format!("{group}:{name}:{{client-id={client_id}}}");
+    let width = all.iter().map(|(name, _)| named(name).len()).max().unwrap_or_default();
+    print_line(&format!("\n{:<width$}   Value", "Metric Name"));
+    all.iter()
+        .for_each(|(name, value)| print_line(&format!("{:<width$} : {value}.000", named(name))));
+}

@@ -8,9 +8,11 @@ mod configs;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod consumer_perf;
 mod delegation_tokens;
 mod delete_records;
 mod dump_log;
+mod e2e_latency;
 mod features;
 mod get_offsets;
 mod groups;
@@ -19,6 +21,7 @@ mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
 mod metadata_shell;
+mod producer_perf;
 mod reassign_partitions;
 mod replica_verification;
 mod server;
@@ -29,9 +32,9 @@ mod transactions;
 
 pub use storage::{Disk, FormatOrder, OrderedVoters};
 
-use crate::Tool;
 use crate::early_exit::ToolResult;
 use crate::joptsimple::OptionSpec;
+use crate::{Measure, Tool};
 
 /// Runs a tool. The options are for its usage text; they are empty if it prints the text itself.
 pub(crate) async fn run(
@@ -80,6 +83,25 @@ pub(crate) async fn run(
             (streams_reset::OPTIONS, streams_reset::run(arguments).await)
         }
         Tool::Transactions => (&[], transactions::run(arguments).await),
+        Tool::Measure(tool) => measure(tool, arguments).await,
         Tool::LogDirs => (log_dirs::OPTIONS, log_dirs::run(arguments).await),
     }
+}
+
+pub(crate) async fn measure(
+    tool: Measure,
+    arguments: &[String],
+) -> (&'static [OptionSpec], ToolResult<()>) {
+    match tool {
+        Measure::Producer => (&[], on_worker(producer_perf::run(arguments.to_vec())).await),
+        Measure::Consumer => (consumer_perf::OPTIONS, consumer_perf::run(arguments).await),
+        Measure::EndToEnd => {
+            (e2e_latency::OPTIONS, on_worker(e2e_latency::run(arguments.to_vec())).await)
+        }
+    }
+}
+
+/// On the main thread every answer would have to wake another thread.
+async fn on_worker(tool: impl Future<Output = ToolResult<()>> + Send + 'static) -> ToolResult<()> {
+    tokio::spawn(tool).await.map_err(std::io::Error::from)?
 }

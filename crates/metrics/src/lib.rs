@@ -39,7 +39,7 @@ pub use instrument::{Counter, Distribution, Gauge, Histogram, Meter, QUANTILES, 
 pub use jolokia::{Jolokia, JolokiaReply};
 pub use otlp::{
     OtlpError, Point, Span, collector_said, read_otlp, render_points, write_otlp, write_otlp_parts,
-    write_spans,
+    write_points, write_spans,
 };
 pub use prometheus::{CONTENT_TYPE, Pieces, render};
 pub use registry::Registry;

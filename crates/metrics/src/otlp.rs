@@ -19,7 +19,7 @@ use messages::{
 
 pub use said::collector_said;
 pub use spans::{Span, write_spans};
-pub use write::{write_otlp, write_otlp_parts};
+pub use write::{write_otlp, write_otlp_parts, write_points};
 
 /// A value that a client has reported.
 #[derive(Clone, Debug, PartialEq)]

@@ -215,6 +215,21 @@ impl Endpoint {
         self.exchange(request, form.into()).await
     }
 
+    /// Posts a body of any type with these headers, and returns the answer, whatever its status is.
+    ///
+    /// # Errors
+    /// As [`Self::post`].
+    pub async fn send(
+        &self,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<HttpAnswer, FetchError> {
+        let add = |request: http::request::Builder, (name, value): &(&str, &str)| {
+            request.header(*name, *value)
+        };
+        self.exchange(headers.iter().fold(Request::post(self.path()), add), body).await
+    }
+
     fn path(&self) -> &str {
         match &self.place {
             Place::Http { path, .. } => path,

@@ -92,6 +92,11 @@ impl Cluster {
         self.of(node)["bootstrap"].as_str().unwrap_or_default()
     }
 
+    /// The address at which it takes orders.
+    pub fn faults(&self) -> &str {
+        self.dev.ready["faults"].as_str().unwrap_or_default()
+    }
+
     /// Id of the cluster.
     pub fn id(&self) -> &str {
         self.dev.ready["cluster_id"].as_str().unwrap_or_default()

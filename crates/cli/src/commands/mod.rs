@@ -12,6 +12,7 @@ pub(crate) mod group;
 mod group_history;
 pub(crate) mod jmx;
 pub(crate) mod link_tools;
+pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod metadata;
 mod metadata_hash;

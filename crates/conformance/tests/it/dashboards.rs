@@ -22,7 +22,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
 ];
 
 /// Returns a program of the peer `prometheus`; `None` if it has not been fetched.
-fn program(test: &str, name: &str) -> Option<PathBuf> {
+pub(crate) fn program(test: &str, name: &str) -> Option<PathBuf> {
     let program = peers_folder().join("prometheus/usr/bin").join(name);
     if !program.is_file() {
         note_skip(test, "prometheus", &format!("no {}", program.display()));

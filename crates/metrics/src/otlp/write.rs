@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 
+use super::Point;
 use super::messages::{
     AnyValue, Data, Gauge, KeyValue, Metric, MetricsData, Number, NumberPoint, Plain, Quantile,
     Resource, ResourceMetrics, ScopeMetrics, Sum, Summary, SummaryPoint,
@@ -41,7 +42,6 @@ pub fn write_otlp_parts(
     (started, time): (Duration, Duration),
     most: usize,
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let moments = (nanos(started), nanos(time));
     let attributes: Vec<_> = about.iter().map(|(key, value)| attribute(key, value)).collect();
     let mut all = registry.read(now).peekable();
@@ -64,11 +64,41 @@ pub fn write_otlp_parts(
                 size += add(&mut metric.data, &series, moments) + POINT_HEAD;
             }
         }
-        let scope_metrics = vec![ScopeMetrics { metrics }];
-        let resource = Some(Resource { attributes: attributes.clone() });
-        let resource_metrics = vec![ResourceMetrics { resource, scope_metrics }];
-        Some(MetricsData { resource_metrics }.encode_to_vec())
+        Some(body(attributes.clone(), metrics))
     })
+}
+
+/// Like [`write_otlp`], for points that are in no registry. Points of one name follow each other.
+pub fn write_points(
+    points: &[Point],
+    about: &[(&str, &str)],
+    (started, time): (Duration, Duration),
+) -> Vec<u8> {
+    let number = |point: &Point| NumberPoint {
+        attributes: point.labels.iter().map(|(key, value)| attribute(key, value)).collect(),
+        start: nanos(started),
+        time: nanos(time),
+        value: Some(Number::Double(point.value)),
+    };
+    let metrics = points.chunk_by(|one, next| one.name == next.name).filter_map(|all| {
+        let (first, data_points) = (all.first()?, all.iter().map(number).collect());
+        let data = match first.is_counter {
+            true => Data::Sum(Sum { data_points, temporality: CUMULATIVE, is_monotonic: true }),
+            false => Data::Gauge(Gauge { data_points }),
+        };
+        Some(Metric { name: first.name.clone(), description: String::new(), data: Some(data) })
+    });
+    body(about.iter().map(|(key, value)| attribute(key, value)).collect(), metrics.collect())
+}
+
+fn body(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> Vec<u8> {
+    let (resource, scope_metrics) = (Some(Resource { attributes }), vec![ScopeMetrics { metrics }]);
+    MetricsData { resource_metrics: vec![ResourceMetrics { resource, scope_metrics }] }
+        .encode_to_vec()
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Adds a series to its metric, and returns the size of its point in bytes.

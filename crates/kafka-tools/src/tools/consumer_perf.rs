@@ -1,0 +1,177 @@
+//! `kafka-consumer-perf-test`. Unlike Kafka's it verifies checksums, and leaves the socket's buffer to the system.
+
+use std::time::Duration;
+
+use ottla_client::GroupConsumer;
+
+use crate::connect::{Properties, client_and_settings};
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::help_or_version;
+use crate::java_time::{local, now, strftime};
+use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::output::{print_line, print_metrics};
+
+pub(crate) const OPTIONS: &[OptionSpec] = &[
+    with_argument("bootstrap-server", "brokers", "Brokers to connect to."),
+    with_argument("topic", "topic", "Topic to read."),
+    with_argument("include", "expression", "Reads the topics that match."),
+    with_argument("num-records", "count", "Ends after so many records."),
+    with_argument("messages", "count", "Older name of --num-records."),
+    with_argument("group", "id", "Group to join; a new one by default."),
+    with_argument(
+        "fetch-size",
+        "bytes",
+        "Most bytes of a partition in a fetch; 1048576 by default.",
+    ),
+    with_argument("socket-buffer-size", "bytes", "Has no effect."),
+    with_argument("command-property", "key=value", "A setting of the consumer."),
+    with_argument("command-config", "file", "Settings of the consumer."),
+    with_argument("consumer.config", "file", "Older name of --command-config."),
+    with_argument("timeout", "ms", "Ends if no record comes for so long; 10000 by default."),
+    with_argument("reporting-interval", "ms", "Time between detailed lines; 5000 by default."),
+    with_argument("date-format", "pattern", "As Java's SimpleDateFormat."),
+    flag("from-latest", "Begins at the end if the group has no offset."),
+    flag("show-detailed-stats", "Prints a line for each interval instead of one at the end."),
+    flag("hide-header", "Leaves out the header."),
+    flag("print-metrics", "Prints the consumer's totals at the end."),
+    flag("help", "Prints this text."),
+    flag("version", "Prints the version."),
+];
+
+/// What was read until a time; times are milliseconds.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    time: i64,
+    records: u64,
+    bytes: usize,
+    /// Time without partitions.
+    joining: i64,
+}
+
+impl Totals {
+    fn figures(self, before: Self) -> String {
+        let megabytes = |bytes: usize| bytes as f64 / 1_048_576.0;
+        let (all, joining) = (self.time - before.time, self.joining - before.joining);
+        let rates = |millis: i64| {
+            [megabytes(self.bytes - before.bytes), (self.records - before.records) as f64]
+                .map(|it| it * 1e3 / millis.max(1) as f64)
+        };
+        let ([bytes, records], [fetched_bytes, fetched]) = (rates(all), rates(all - joining));
+        format!(
+            "{:.4}, {bytes:.4}, {}, {records:.4}, {joining}, {}, {fetched_bytes:.4}, {fetched:.4}",
+            megabytes(self.bytes),
+            self.records,
+            all - joining
+        )
+    }
+}
+
+pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments)?;
+    help_or_version(&options, "This tool is used to verify the consumer performance.")?;
+    let (mut member, client_id) = member(&options)?;
+    let wanted: u64 =
+        options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();
+    let timeout: i64 = options.number("timeout")?.unwrap_or(10_000);
+    let interval: i64 = options.number("reporting-interval")?.unwrap_or(5000);
+    let format = strftime(options.one("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
+    let is_detailed = options.has("show-detailed-stats");
+    if !options.has("hide-header") {
+        print_line(&format!(
+            "{}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec",
+            if is_detailed { "time, threadId" } else { "start.time, end.time" }
+        ));
+    }
+    let start = Totals { time: now(), ..Totals::default() };
+    let (mut totals, mut reported, mut last_read) = (start, start, start.time);
+    while totals.records < wanted && totals.time - last_read <= timeout {
+        let was_idle = member.positions().next().is_none();
+        let records = match member.poll(Duration::from_millis(100)).await {
+            Err(error) if error.is_retriable() && 0 < member.rebalances() => Vec::new(),
+            polled => polled?,
+        };
+        let before = std::mem::replace(&mut totals.time, now());
+        if records.is_empty() {
+            totals.joining += if was_idle { totals.time - before } else { 0 };
+            continue;
+        }
+        last_read = totals.time;
+        totals.records += records.len() as u64;
+        totals.bytes += records
+            .iter()
+            .flat_map(|it| it.key.iter().chain(&it.value))
+            .map(|it| it.len())
+            .sum::<usize>();
+        if is_detailed && interval <= totals.time - reported.time {
+            print_line(&format!(
+                "{}, 0, {}",
+                local(totals.time, &format),
+                totals.figures(reported)
+            ));
+            reported = totals;
+        }
+    }
+    if totals.records < wanted {
+        print_line(&format!(
+            "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. \
+             You can use the --timeout option to increase the timeout."
+        ));
+    }
+    if !is_detailed {
+        print_line(&format!(
+            "{}, {}, {}",
+            local(start.time, &format),
+            local(totals.time, &format),
+            totals.figures(start)
+        ));
+    }
+    if options.has("print-metrics") {
+        let stats = member.stats();
+        let all = [
+            ("bytes-consumed-total", stats.bytes),
+            ("fetch-total", stats.fetches),
+            ("records-consumed-total", stats.records),
+        ];
+        print_metrics("consumer-fetch-manager-metrics", &client_id, &all);
+    }
+    Ok(member.leave().await?)
+}
+
+fn member(options: &Options) -> ToolResult<(GroupConsumer, String)> {
+    options.require(&["bootstrap-server"])?;
+    if let Some([one, other]) = [["topic", "include"], ["messages", "num-records"]]
+        .iter()
+        .find(|pair| options.count(*pair) != 1)
+    {
+        return Err(EarlyExit::Usage(format!(
+            "Exactly one of the following arguments is required: [{one}], [{other}]"
+        )));
+    }
+    options.exclude("consumer.config", &["command-config"])?;
+    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")]
+        .iter()
+        .filter(|it| options.has(it.0))
+    {
+        print_line(&format!("Warning: --{old} is deprecated. Use --{new} instead."));
+    }
+    let mut properties =
+        Properties::of_file(options.one("command-config")?.or(options.one("consumer.config")?))?;
+    properties.extend(&options.all("command-property"));
+    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
+    properties.set("max.partition.fetch.bytes", options.one("fetch-size")?.unwrap_or("1048576"));
+    properties
+        .set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
+    let (client, mut settings) = client_and_settings(&properties, "perf-consumer-client")?;
+    settings.group.pattern = options.one("include")?.map(str::to_owned);
+    let fresh = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
+    let (group, topics) =
+        (options.one("group")?.unwrap_or(&fresh), options.one("topic")?.map(str::to_owned));
+    let member = GroupConsumer::new(
+        client,
+        group,
+        topics.into_iter().collect(),
+        settings.consumer,
+        settings.group,
+    );
+    Ok((member, settings.client.connection.client_id))
+}

@@ -1,0 +1,179 @@
+//! `kafka-e2e-latency`: one record at a time, from the producer to the consumer. Its fetches wait at the broker, where
+//! Kafka's tool asks again and again.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_client::{Admin, Client, Consumer, NewTopic, OffsetSpec, OutgoingRecord, Producer};
+
+use crate::connect::{Properties, client_and_settings};
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::help_or_version;
+use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::latencies::Latencies;
+use crate::output::print_line;
+
+/// The first six may also be given without their names, in this order.
+pub(crate) const OPTIONS: &[OptionSpec] = &[
+    with_argument("bootstrap-server", "brokers", "Brokers to connect to."),
+    with_argument("topic", "topic", "Topic that no other client writes to; made if it is missing."),
+    with_argument("num-records", "count", "Number of records."),
+    with_argument("producer-acks", "acks", "1 or all."),
+    with_argument("record-size", "bytes", "Size of a value."),
+    with_argument("command-config", "file", "Settings of the clients."),
+    with_argument("record-key-size", "bytes", "Size of a key."),
+    with_argument("num-headers", "count", "Headers of a record."),
+    with_argument("record-header-key-size", "bytes", "Size of a header's key."),
+    with_argument("record-header-size", "bytes", "Size of a header's value; -1 for none."),
+    flag("help", "Prints this text."),
+    flag("version", "Prints the version."),
+];
+
+const POLL_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, &named(arguments)?)?;
+    help_or_version(
+        &options,
+        "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.",
+    )?;
+    options.require(&[
+        "bootstrap-server",
+        "topic",
+        "num-records",
+        "producer-acks",
+        "record-size",
+    ])?;
+    let wrong_acks = "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.";
+    let acks = options
+        .one("producer-acks")?
+        .filter(|it| ["1", "all"].contains(it))
+        .ok_or_else(|| wrong_acks.to_owned())?;
+    let count = options.number::<i32>("num-records")?.filter(|it| 0 < *it);
+    let count =
+        count.ok_or_else(|| "Value for --num-records must be a positive integer.".to_owned())?;
+    let records =
+        (b'A'..=b'C').map(|letter| record(&options, letter)).collect::<ToolResult<Vec<_>>>()?;
+    let mut properties = Properties::of_file(options.one("command-config")?)?;
+    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
+    properties.extend(&["linger.ms=0", &format!("acks={acks}")]);
+    let (client, settings) = client_and_settings(&properties, "e2e-latency")?;
+    let topic = options.one("topic")?.unwrap_or_default();
+    create(&client, topic).await?;
+    let mut consumer = Consumer::new(client.clone(), settings.consumer);
+    for partition in client.topic(topic, true).await?.partitions {
+        consumer.assign_at(topic, partition.index, OffsetSpec::Latest).await?;
+    }
+    let mut producer = Producer::new(client, settings.producer);
+    let (mut latencies, mut total) = (Latencies::default(), Duration::ZERO);
+    for (number, record) in (0..count).zip(records.iter().cycle()) {
+        let took = round_trip(&mut producer, &mut consumer, topic, record).await?;
+        if number % 1000 == 0 {
+            print_line(&format!("{number}\t{}", crate::java::double(took.as_nanos() as f64 / 1e6)));
+        }
+        total += took;
+        latencies.add(u64::try_from(took.as_millis()).unwrap_or(u64::MAX), 1);
+    }
+    print_line(&format!("Avg latency: {:.4} ms", total.as_secs_f64() * 1e3 / f64::from(count)));
+    print_line(&format!(
+        "Percentiles: 50th = {}, 99th = {}, 99.9th = {}",
+        latencies.at(500),
+        latencies.at(990),
+        latencies.at(999)
+    ));
+    Ok(())
+}
+
+fn named(arguments: Vec<String>) -> ToolResult<Vec<String>> {
+    if arguments.first().is_none_or(|first| first.starts_with('-')) {
+        return Ok(arguments);
+    }
+    if !(5..=6).contains(&arguments.len()) {
+        return Err(EarlyExit::stderr(format!(
+            "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. \
+             Usage: bootstrap-server topic num-records producer-acks record-size [optional] command-config",
+            arguments.len()
+        )));
+    }
+    print_line(
+        "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named arguments \
+         instead: --bootstrap-server, --topic, --num-records, --producer-acks, --record-size, --command-config",
+    );
+    Ok(OPTIONS
+        .iter()
+        .zip(arguments)
+        .flat_map(|(option, value)| [format!("--{}", option.name), value])
+        .collect())
+}
+
+fn record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
+    let count = |name: &str| {
+        usize::try_from(options.number::<i32>(name)?.unwrap_or_default())
+            .map_err(|_| format!("Value for --{name} must be a non-negative integer."))
+    };
+    let bytes = |name| count(name).map(|count| Bytes::from(vec![letter; count]));
+    let has_value = options.one("record-header-size")? != Some("-1");
+    let header = (
+        bytes("record-header-key-size")?,
+        has_value.then(|| bytes("record-header-size")).transpose()?,
+    );
+    let (key, value) = (Some(bytes("record-key-size")?), Some(bytes("record-size")?));
+    Ok(OutgoingRecord {
+        key,
+        value,
+        headers: vec![header; count("num-headers")?],
+        ..OutgoingRecord::default()
+    })
+}
+
+async fn create(client: &Client, topic: &str) -> ToolResult<()> {
+    if client
+        .metadata(Some(&[topic]), false)
+        .await?
+        .topic(topic)
+        .is_some_and(|it| it.error.is_none())
+    {
+        return Ok(());
+    }
+    print_line(&format!(
+        "Topic \"{topic}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1"
+    ));
+    let new = NewTopic {
+        name: topic.to_owned(),
+        partitions: Some(1),
+        replication_factor: Some(1),
+        ..NewTopic::default()
+    };
+    Admin::new(client.clone()).create_topics(&[new], false).await?.pop().transpose()?;
+    Ok(())
+}
+
+async fn round_trip(
+    producer: &mut Producer,
+    consumer: &mut Consumer,
+    topic: &str,
+    record: &OutgoingRecord,
+) -> ToolResult<Duration> {
+    let begun = Instant::now();
+    if let Ok(Err(error)) = producer.send(topic, record.clone()).await?.await {
+        return Err(EarlyExit::stderr(error.to_string()));
+    }
+    while let Some(left) = POLL_MAX.checked_sub(begun.elapsed()) {
+        let (read, took) = (consumer.poll(left).await?, begun.elapsed());
+        match &read[..] {
+            [] => {}
+            [one]
+                if (&one.key, &one.value, &one.headers)
+                    == (&record.key, &record.value, &record.headers) =>
+            {
+                return Ok(took);
+            }
+            _ => {
+                return Err(EarlyExit::stderr(format!(
+                    "Other records than the one that was sent have come. Does another client write to {topic}?"
+                )));
+            }
+        }
+    }
+    Err(EarlyExit::stderr("poll() timed out before finding a result (timeout:[60000ms])"))
+}

@@ -1,0 +1,80 @@
+//! The checks of the log. Every record has a [`Mark`]; the [`Journal`] keeps what clients were told about it, and after
+//! the load the topics are read back and compared with that.
+
+mod journal;
+mod judge;
+mod read_back;
+
+use std::time::Duration;
+
+use ottla_client::ConsumedRecord;
+
+pub(crate) use journal::Journal;
+pub(crate) use judge::Verdict;
+pub(crate) use read_back::read_back;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Check {
+    Readable,
+    NoLoss,
+    NoDuplicates,
+    Order,
+    Offsets,
+    CommittedOnly,
+    ExactlyOnce,
+}
+
+impl Check {
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Readable,
+        Self::NoLoss,
+        Self::NoDuplicates,
+        Self::Order,
+        Self::Offsets,
+        Self::CommittedOnly,
+        Self::ExactlyOnce,
+    ];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Readable => "log readable",
+            Self::NoLoss => "nothing lost",
+            Self::NoDuplicates => "nothing twice",
+            Self::Order => "order by key",
+            Self::Offsets => "offsets only grow",
+            Self::CommittedOnly => "committed only",
+            Self::ExactlyOnce => "exactly once",
+        }
+    }
+}
+
+/// The header by which a record is known; its key and value stay the user's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Mark {
+    /// Tells the records of this run from all others in the topic.
+    pub(crate) run: u32,
+    pub(crate) writer: u32,
+    /// Among the records of its writer; stays at the highest value, which is not checked.
+    pub(crate) number: u32,
+    /// When it was meant to be sent, since 1970.
+    pub(crate) due: Duration,
+    pub(crate) is_copy: bool,
+}
+
+impl Mark {
+    pub(crate) const HEADER: &[u8] = b"load";
+
+    pub(crate) fn encode(self) -> [[u8; 4]; 5] {
+        let micros = self.due.as_micros() as u64;
+        let writer = self.writer << 1 | u32::from(self.is_copy);
+        [self.run, writer, self.number, (micros >> 32) as u32, micros as u32].map(u32::to_be_bytes)
+    }
+
+    pub(crate) fn of(record: &ConsumedRecord) -> Option<Self> {
+        let (_, value) = record.headers.iter().find(|(key, _)| key == Self::HEADER)?;
+        let words: [[u8; 4]; 5] = value.as_ref()?.as_chunks().0.try_into().ok()?;
+        let [run, writer, number, high, low] = words.map(u32::from_be_bytes);
+        let due = Duration::from_micros(u64::from(high) << 32 | u64::from(low));
+        Some(Self { run, writer: writer >> 1, number, due, is_copy: writer & 1 == 1 })
+    }
+}

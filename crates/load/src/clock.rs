@@ -1,0 +1,27 @@
+//! The time of a run.
+
+use std::sync::OnceLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// Stands at zero until it is started. A step of the system's clock during the run does not affect it.
+#[derive(Debug, Default)]
+pub(crate) struct Clock(OnceLock<(Instant, Duration)>);
+
+impl Clock {
+    pub(crate) fn start(&self) {
+        self.0.get_or_init(|| (Instant::now(), since_1970()));
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.0.get().map(|(start, _)| start.elapsed()).unwrap_or_default()
+    }
+
+    /// A time of the run, counted from 1970.
+    pub(crate) fn wall(&self, time: Duration) -> Duration {
+        self.0.get().map_or_else(since_1970, |(_, start)| *start) + time
+    }
+}
+
+pub(crate) fn since_1970() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

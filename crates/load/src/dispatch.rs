@@ -1,0 +1,273 @@
+//! A running scenario: hands the iterations of its [`Pacer`] to the tasks that do them.
+//!
+//! A thread keeps the time, because the runtime's timers are up to a millisecond late, which would count as latency. A
+//! task that ends an iteration starts the next one itself.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use ottla_client::{ClientError, Settings};
+use parking_lot::{Condvar, Mutex};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
+
+use crate::action::{Shared, Worker, code_of, start_readers};
+use crate::figures::Meter;
+use crate::metric::Metric;
+use crate::pacer::{Iteration, Order, Pacer};
+use crate::plan::{Action, Scenario};
+
+/// How far a scenario is.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Its name.
+    pub name: String,
+    /// From 0 to 1.
+    pub part: f64,
+    /// VUs that are in an iteration.
+    pub vus: u64,
+    /// Iterations that have ended.
+    pub complete: u64,
+    /// Iterations that were cut off.
+    pub interrupted: u64,
+    /// Iterations that never began.
+    pub dropped: u64,
+}
+
+pub(crate) struct Running {
+    pub(crate) number: usize,
+    pub(crate) scenario: Scenario,
+    pub(crate) settings: Settings,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) meter: Mutex<Meter>,
+    /// Of all its consumers.
+    pub(crate) lag: AtomicI64,
+    pub(crate) acknowledged_bytes: AtomicU64,
+    /// Records that its VUs have consumed and that no iteration has counted yet.
+    pub(crate) surplus: AtomicU64,
+    /// Its iterations are over, so its readers have only the rest to read.
+    pub(crate) is_over: AtomicBool,
+    /// The run ends early.
+    pub(crate) is_stopped: AtomicBool,
+    desk: Mutex<Desk>,
+    alarm: Condvar,
+    runtime: Handle,
+}
+
+struct Desk {
+    pacer: Pacer,
+    /// One for each producer or VU. They hold no more iterations than there are VUs.
+    inboxes: Vec<Option<UnboundedSender<Iteration>>>,
+    workers: JoinSet<()>,
+    readers: JoinSet<()>,
+}
+
+impl Running {
+    pub(crate) fn new(
+        number: usize,
+        scenario: Scenario,
+        settings: Settings,
+        shared: Arc<Shared>,
+        samples: bool,
+    ) -> Arc<Self> {
+        let pacer = Pacer::new(scenario.executor.clone(), scenario.grace, shared.segment);
+        Arc::new(Self {
+            number,
+            scenario,
+            settings,
+            shared,
+            meter: Mutex::new(Meter { samples: samples.then(Vec::new), ..Meter::default() }),
+            lag: AtomicI64::new(0),
+            acknowledged_bytes: AtomicU64::new(0),
+            surplus: AtomicU64::new(0),
+            is_over: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
+            desk: Mutex::new(Desk {
+                pacer,
+                inboxes: Vec::new(),
+                workers: JoinSet::new(),
+                readers: JoinSet::new(),
+            }),
+            alarm: Condvar::new(),
+            runtime: Handle::current(),
+        })
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.shared.clock.now()
+    }
+
+    fn own_time(&self) -> Duration {
+        self.now().saturating_sub(self.scenario.start)
+    }
+
+    /// The producers that its VUs share, if they do.
+    pub(crate) fn producers(&self) -> Option<usize> {
+        let Action::Produce { producers, .. } = self.scenario.action else { return None };
+        Some(self.shared.segment.scale(producers as u64).max(1) as usize)
+    }
+
+    /// Connects its clients, so that the first iterations do not measure that.
+    pub(crate) async fn prepare(self: &Arc<Self>) -> Result<(), ClientError> {
+        let count = self
+            .producers()
+            .unwrap_or_else(|| self.scenario.executor.vus(self.shared.segment).0 as usize);
+        let (mut places, mut preparing) = (0..count, JoinSet::new());
+        loop {
+            for place in places.by_ref().take(PREPARED_AT_ONCE - preparing.len()) {
+                let mut worker = Worker::new(self, place);
+                preparing.spawn(async move { worker.prepare().await.map(|()| (place, worker)) });
+            }
+            let Some(prepared) = preparing.join_next().await else { break };
+            let (place, worker) =
+                prepared.map_err(|error| ClientError::Invalid(error.to_string()))??;
+            let Desk { inboxes, workers, .. } = &mut *self.desk.lock();
+            *slot(inboxes, place) = Some(self.employ(worker, workers));
+        }
+        let readers = start_readers(self).await?;
+        self.desk.lock().readers = readers;
+        Ok(())
+    }
+
+    fn employ(
+        self: &Arc<Self>,
+        worker: Worker,
+        workers: &mut JoinSet<()>,
+    ) -> UnboundedSender<Iteration> {
+        let (inbox, iterations) = unbounded_channel();
+        while workers.try_join_next().is_some() {}
+        workers.spawn_on(worker.run(Arc::clone(self), iterations), &self.runtime);
+        inbox
+    }
+
+    /// Runs it to its end; returns when its last iteration has ended.
+    pub(crate) async fn run(self: Arc<Self>) -> Duration {
+        let (timed, (done, ended)) = (Arc::clone(&self), tokio::sync::oneshot::channel::<()>());
+        std::thread::spawn(move || {
+            timed.keep_time();
+            drop(done);
+        });
+        let _ = ended.await;
+        let end = self.now();
+        let (mut workers, mut readers) = self.dismiss();
+        while workers.join_next().await.is_some() {}
+        self.is_over.store(true, Relaxed);
+        while readers.join_next().await.is_some() {}
+        end
+    }
+
+    /// Tells its tasks to end; dropping them ends them at once.
+    pub(crate) fn dismiss(&self) -> (JoinSet<()>, JoinSet<()>) {
+        let mut desk = self.desk.lock();
+        desk.inboxes.clear();
+        (std::mem::take(&mut desk.workers), std::mem::take(&mut desk.readers))
+    }
+
+    fn keep_time(self: &Arc<Self>) {
+        let mut desk = self.desk.lock();
+        while let Some(early) = self.scenario.start.checked_sub(self.now()) {
+            if self.is_stopped.load(Relaxed) {
+                return;
+            }
+            self.alarm.wait_for(&mut desk, early);
+        }
+        while let Some(next) = self.advance(&mut desk) {
+            self.alarm.wait_for(&mut desk, next.saturating_sub(self.own_time()).max(NAP_MIN));
+        }
+    }
+
+    fn advance(
+        self: &Arc<Self>,
+        Desk { pacer, inboxes, workers, .. }: &mut Desk,
+    ) -> Option<Duration> {
+        let (producers, dropped) = (self.producers(), pacer.counts.dropped);
+        let next = pacer.advance(self.own_time(), &mut |order| match order {
+            Order::Start(iteration) => {
+                let place =
+                    producers.map_or(iteration.vu, |count| iteration.number as usize % count);
+                let inbox = slot(inboxes, place)
+                    .get_or_insert_with(|| self.employ(Worker::new(self, place), workers));
+                // If the task has panicked, the iteration ends as interrupted.
+                let _ =
+                    inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
+            }
+            Order::Retire(vu) if producers.is_none() => *slot(inboxes, vu) = None,
+            Order::Retire(_) => {}
+        });
+        if dropped < pacer.counts.dropped {
+            self.meter.lock().count(Metric::Dropped, self.now(), pacer.counts.dropped - dropped);
+        }
+        next
+    }
+
+    /// Counts iterations that have ended, and starts those that waited for their VUs.
+    pub(crate) fn finish(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
+        let (mut desk, mut complete) = (self.desk.lock(), 0);
+        let mut meter = self.meter.lock();
+        for iteration in iterations.iter().filter(|iteration| desk.pacer.finished(**iteration)) {
+            meter.time(Metric::IterationDuration, now, iteration.due, 1);
+            complete += 1;
+        }
+        meter.count(Metric::Iterations, now, complete);
+        drop(meter);
+        if 0 < complete && self.advance(&mut desk).is_none() {
+            self.alarm.notify_one();
+        }
+    }
+
+    pub(crate) fn is_ending(&self) -> bool {
+        self.desk.lock().pacer.is_ending(self.own_time())
+    }
+
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+        self.desk.lock().pacer.stop(self.own_time(), STOP_GRACE);
+        self.alarm.notify_one();
+    }
+
+    pub(crate) fn note_error(&self, error: &ClientError) {
+        let (code, mut meter) = (code_of(error), self.meter.lock());
+        meter.add((Metric::Errors, Some(code)), self.now(), 1.0, 1);
+        meter.errors.entry(code).or_insert_with(|| error.to_string());
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        let pacer = &self.desk.lock().pacer;
+        Progress {
+            name: self.scenario.name.clone(),
+            part: pacer.progress(self.own_time()),
+            vus: pacer.counts.running(),
+            complete: pacer.counts.complete,
+            interrupted: pacer.counts.interrupted,
+            dropped: pacer.counts.dropped,
+        }
+    }
+
+    /// Gives its gauges their values of this moment.
+    pub(crate) fn gauge(&self) {
+        let most = self.scenario.executor.vus(self.shared.segment).1;
+        let all = [
+            (Metric::Vus, self.progress().vus),
+            (Metric::VusMax, most),
+            (Metric::Lag, self.lag.load(Relaxed) as u64),
+        ];
+        for (metric, value) in all.into_iter().filter(|(metric, _)| self.scenario.measures(*metric))
+        {
+            self.meter.lock().add((metric, None), self.now(), value as f64, 1);
+        }
+    }
+}
+
+fn slot<T>(all: &mut Vec<Option<T>>, place: usize) -> &mut Option<T> {
+    all.resize_with(all.len().max(place + 1), || None);
+    all.get_mut(place).expect("it was just made long enough")
+}
+
+/// Iterations that are due closer together start together.
+const NAP_MIN: Duration = Duration::from_micros(20);
+/// What iterations have left when the run ends early.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+const PREPARED_AT_ONCE: usize = 32;

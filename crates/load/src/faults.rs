@@ -1,0 +1,105 @@
+//! Faults during a load, ordered from `ottla dev --nodes N`. Each is taken back, also when the run ends early.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_net::Endpoint;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::clock::Clock;
+use crate::units::{millis, time};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Fault {
+    pub(crate) name: String,
+    pub(crate) kind: &'static str,
+    pub(crate) node: u64,
+    pub(crate) start: Duration,
+    pub(crate) length: Duration,
+}
+
+impl Fault {
+    pub(crate) const KINDS: [&str; 4] = ["kill", "stop", "pause", "cut"];
+
+    pub(crate) fn about(&self) -> String {
+        format!(
+            "{} node {} at {} for {}",
+            self.kind,
+            self.node,
+            time(millis(self.start)),
+            time(millis(self.length))
+        )
+    }
+
+    /// Returns the fault as it has happened, or `None` if the load has ended before its time.
+    pub(crate) async fn inflict(
+        self,
+        address: String,
+        clock: Arc<Clock>,
+        mut ended: watch::Receiver<bool>,
+    ) -> Result<Option<Self>, String> {
+        if timeout(self.start.saturating_sub(clock.now()), ended.wait_for(|it| *it)).await.is_ok() {
+            return Ok(None);
+        }
+        let start = clock.now();
+        order(&address, &format!("{}/{}", self.kind, self.node)).await?;
+        let _ = timeout(self.length, ended.wait_for(|it| *it)).await;
+        let cure = match self.kind {
+            "pause" => format!("continue/{}", self.node),
+            "cut" => "heal".to_owned(),
+            _ => format!("start/{}", self.node),
+        };
+        // A node that is still stopping cannot be started.
+        let deadline = Instant::now() + STOP_MAX;
+        while let Err(why) = order(&address, &cure).await {
+            if deadline < Instant::now() {
+                return Err(why);
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(Some(Self { start, length: clock.now() - start, ..self }))
+    }
+}
+
+/// Makes sure that the faults can be ordered, and that they hit the cluster that gets the load.
+pub(crate) async fn verify(
+    faults: &[Fault],
+    address: &str,
+    cluster: Option<&str>,
+) -> Result<(), String> {
+    let state = endpoint(address, "")?
+        .get()
+        .await
+        .map_err(|error| format!("--faults {address}: {error}"))?;
+    let state: serde_json::Value = serde_json::from_slice(&state).unwrap_or_default();
+    if state.get("cluster_id").and_then(|id| id.as_str()) != cluster {
+        return Err(format!(
+            "--faults {address} does not belong to the cluster that gets the load"
+        ));
+    }
+    let nodes = state.get("nodes").and_then(|all| all.as_array()).into_iter().flatten();
+    let ids: Vec<u64> = nodes.filter_map(|node| node.get("id")?.as_u64()).collect();
+    match faults.iter().find(|fault| !ids.contains(&fault.node)) {
+        Some(Fault { name, node, .. }) => {
+            Err(format!("scenarios.{name}: there is no node {node}, only {ids:?}"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn endpoint(address: &str, path: &str) -> Result<Endpoint, String> {
+    let host = address.trim_start_matches("http://").split('/').next().unwrap_or_default();
+    Endpoint::parse(&format!("http://{host}/{path}")).map_err(|error| error.to_string())
+}
+
+async fn order(address: &str, path: &str) -> Result<(), String> {
+    let why = match endpoint(address, path)?.submit(None, String::new()).await {
+        Ok(answer) if answer.status == 200 => return Ok(()),
+        Ok(answer) => String::from_utf8_lossy(&answer.body).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("the order {path} has failed: {why}"))
+}
+
+const STOP_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,174 @@
+//! What scenarios have measured: since the last look, over time, and in total.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::metric::{Kind, Metric};
+use crate::trend::{Stat, Values};
+use crate::units::millis;
+
+/// A metric, and the value of [its own tag](Metric::own_tag).
+pub(crate) type Key = (Metric, Option<&'static str>);
+pub(crate) type Tags = BTreeMap<String, String>;
+
+/// One value, for outputs that have a line for each.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    pub(crate) key: Key,
+    pub(crate) time: Duration,
+    pub(crate) value: f64,
+    pub(crate) times: u64,
+}
+
+/// What one scenario has measured since the last look.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    pub(crate) values: BTreeMap<Key, Values>,
+    /// `None` if no output wants them.
+    pub(crate) samples: Option<Vec<Sample>>,
+    /// Samples that found no room, because the outputs are too slow.
+    pub(crate) unsampled: u64,
+    /// The first text of each error.
+    pub(crate) errors: BTreeMap<&'static str, String>,
+}
+
+impl Meter {
+    pub(crate) fn add(&mut self, key: Key, time: Duration, value: f64, times: u64) {
+        self.add_unsampled(key, value, times);
+        self.sample(Sample { key, time, value, times });
+    }
+
+    pub(crate) fn add_unsampled(&mut self, key: Key, value: f64, times: u64) {
+        self.values.entry(key).or_insert_with(|| Values::new(key.0.kind())).add(value, times);
+    }
+
+    pub(crate) fn sample(&mut self, sample: Sample) {
+        match &mut self.samples {
+            Some(samples) if samples.len() < SAMPLES_MAX => samples.push(sample),
+            Some(_) => self.unsampled += sample.times,
+            None => {}
+        }
+    }
+
+    pub(crate) fn count(&mut self, metric: Metric, now: Duration, count: u64) {
+        if 0 < count {
+            self.add((metric, None), now, count as f64, 1);
+        }
+    }
+
+    /// Adds the time from `since` to `now`, for so many records.
+    pub(crate) fn time(&mut self, metric: Metric, now: Duration, since: Duration, times: u64) {
+        self.add((metric, None), now, millis(now.saturating_sub(since)), times);
+    }
+}
+
+/// The series of all scenarios over some time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    /// With the number of their scenario.
+    pub(crate) series: BTreeMap<(Key, usize), Values>,
+    /// Of each gauge the sum over all scenarios, whose extremes cannot be told from theirs.
+    sums: BTreeMap<Metric, Values>,
+    pub(crate) from: Duration,
+    pub(crate) to: Duration,
+}
+
+impl Figures {
+    pub(crate) fn starting(from: Duration) -> Self {
+        Self { from, to: from, ..Self::default() }
+    }
+
+    pub(crate) fn append(&mut self, scenario: usize, later: &BTreeMap<Key, Values>) {
+        for (key, values) in later {
+            self.series
+                .entry((*key, scenario))
+                .or_insert_with(|| Values::new(values.kind))
+                .append(values);
+        }
+    }
+
+    /// Ends a look at all scenarios.
+    pub(crate) fn reach(&mut self, now: Duration) {
+        self.to = now;
+        for metric in Metric::ALL.iter().filter(|metric| metric.kind() == Kind::Gauge) {
+            let all = self.series.iter().filter(|((key, _), _)| key.0 == *metric);
+            if let Some(sum) =
+                all.filter_map(|(_, it)| it.stat(Stat::Value, 1.0)).reduce(|sum, it| sum + it)
+            {
+                self.sums.entry(*metric).or_insert_with(|| Values::new(Kind::Gauge)).add(sum, 1);
+            }
+        }
+    }
+
+    pub(crate) fn seconds(&self) -> f64 {
+        self.to.saturating_sub(self.from).as_secs_f64()
+    }
+
+    pub(crate) fn of(&self, metric: Metric) -> Values {
+        self.sums.get(&metric).cloned().unwrap_or_else(|| self.select(metric, |_, _| true))
+    }
+
+    /// Joins the series of a metric that are chosen by their scenario and their own tag.
+    pub(crate) fn select(
+        &self,
+        metric: Metric,
+        is_chosen: impl Fn(usize, Option<&str>) -> bool,
+    ) -> Values {
+        let mut all = Values::new(metric.kind());
+        let chosen = self
+            .series
+            .iter()
+            .filter(|((key, scenario), _)| key.0 == metric && is_chosen(*scenario, key.1));
+        chosen.for_each(|(_, values)| all.join(values));
+        all
+    }
+
+    /// Keeps what plots need.
+    pub(crate) fn condense(&self) -> Period {
+        let mut figures = Vec::new();
+        for metric in Metric::ALL {
+            let values = self.of(*metric);
+            let stats =
+                if metric.kind() == Kind::Trend { &Period::TREND } else { Stat::of(metric.kind()) };
+            figures.extend(
+                stats
+                    .iter()
+                    .filter_map(|stat| Some((*metric, *stat, values.stat(*stat, self.seconds())?))),
+            );
+        }
+        let failed_rate = self.of(Metric::ProduceFailed).sum / self.seconds().max(1e-9);
+        Period { end: self.to, failed_rate, figures }
+    }
+}
+
+/// A second of the run, or more of a long one.
+#[derive(Clone, Debug)]
+pub(crate) struct Period {
+    pub(crate) end: Duration,
+    /// Records a second that could not be produced.
+    pub(crate) failed_rate: f64,
+    figures: Vec<(Metric, Stat, f64)>,
+}
+
+impl Period {
+    pub(crate) const TREND: [Stat; 8] = {
+        use Stat::Percentile;
+        [
+            Stat::Avg,
+            Percentile(50.0),
+            Percentile(75.0),
+            Percentile(95.0),
+            Percentile(99.0),
+            Percentile(99.9),
+            Percentile(99.99),
+            Stat::Max,
+        ]
+    };
+
+    pub(crate) fn get(&self, metric: Metric, stat: Stat) -> Option<f64> {
+        self.figures.iter().find(|it| (it.0, it.1) == (metric, stat)).map(|it| it.2)
+    }
+}
+
+/// About 110 MB for a scenario.
+const SAMPLES_MAX: usize = 2_000_000;

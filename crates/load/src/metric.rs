@@ -1,0 +1,110 @@
+//! The table of metrics.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Counter,
+    /// A counter of bytes.
+    Data,
+    Gauge,
+    Rate,
+    /// Times, in milliseconds.
+    Trend,
+}
+
+impl Kind {
+    /// k6's `type` and `contains`.
+    pub(crate) const fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Counter => ("counter", "default"),
+            Self::Data => ("counter", "data"),
+            Self::Gauge => ("gauge", "default"),
+            Self::Rate => ("rate", "default"),
+            Self::Trend => ("trend", "time"),
+        }
+    }
+}
+
+macro_rules! metrics {
+    ($($metric:ident $name:literal $kind:ident,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Metric { $($metric,)* }
+
+        impl Metric {
+            pub(crate) const ALL: &[Self] = &[$(Self::$metric,)*];
+
+            pub(crate) const fn name(self) -> &'static str {
+                match self { $(Self::$metric => $name,)* }
+            }
+
+            pub(crate) const fn kind(self) -> Kind {
+                match self { $(Self::$metric => Kind::$kind,)* }
+            }
+        }
+    };
+}
+
+// In the order of the summary.
+metrics! {
+    Checks "checks" Rate,
+    Admin "kafka_admin_duration" Trend,
+    Lag "kafka_consumer_lag" Gauge,
+    EndToEnd "kafka_e2e_latency" Trend,
+    Errors "kafka_errors" Counter,
+    Fetch "kafka_fetch_duration" Trend,
+    Join "kafka_join_duration" Trend,
+    Produce "kafka_produce_duration" Trend,
+    ProduceFailed "kafka_produce_failed" Rate,
+    Rebalances "kafka_rebalances" Counter,
+    Received "kafka_records_received" Counter,
+    Sent "kafka_records_sent" Counter,
+    SendDelay "kafka_send_delay" Trend,
+    Transaction "kafka_txn_duration" Trend,
+    Dropped "dropped_iterations" Counter,
+    IterationDuration "iteration_duration" Trend,
+    Iterations "iterations" Counter,
+    Vus "vus" Gauge,
+    VusMax "vus_max" Gauge,
+    DataReceived "data_received" Data,
+    DataSent "data_sent" Data,
+}
+
+impl Metric {
+    /// The tag that it has beside those of its scenario.
+    pub(crate) const fn own_tag(self) -> Option<&'static str> {
+        match self {
+            Self::Checks => Some("check"),
+            Self::Errors => Some("code"),
+            _ => None,
+        }
+    }
+
+    /// Its name, and on request the one that xk6-kafka has for the same.
+    pub(crate) fn names(self, with_xk6: bool) -> impl Iterator<Item = &'static str> {
+        let alias = match self {
+            Self::Sent => Some("kafka_writer_message_count"),
+            Self::DataSent => Some("kafka_writer_message_bytes"),
+            Self::Produce => Some("kafka_writer_write_seconds"),
+            Self::SendDelay => Some("kafka_writer_wait_seconds"),
+            Self::Received => Some("kafka_reader_message_count"),
+            Self::DataReceived => Some("kafka_reader_message_bytes"),
+            Self::Fetch => Some("kafka_reader_read_seconds"),
+            Self::Rebalances => Some("kafka_reader_rebalance_count"),
+            Self::Lag => Some("kafka_reader_lag"),
+            _ => None,
+        };
+        std::iter::once(self.name()).chain(alias.filter(|_| with_xk6))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_has_every_metric() {
+        for metric in super::Metric::ALL {
+            assert!(
+                include_str!("../../../docs/load.md").contains(&format!("`{}`", metric.name())),
+                "{metric:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Line charts without scripts. The lines are an SVG that stretches; the labels are HTML, so they keep their size.
+
+use super::html::escaped;
+
+pub(super) struct Chart {
+    pub(super) title: String,
+    /// The place of each value, from 0 to `width`, with its name.
+    pub(super) places: Vec<(f64, String)>,
+    pub(super) width: f64,
+    pub(super) ticks: Vec<(f64, String)>,
+    /// Shaded, with a name.
+    pub(super) spans: Vec<(f64, f64, String)>,
+    pub(super) lines: Vec<(String, Vec<Option<f64>>)>,
+    pub(super) unit: fn(f64) -> String,
+    pub(super) is_logarithmic: bool,
+}
+
+/// 1, 2 or 5 times a power of ten, so that about four steps cover the range.
+pub(super) fn step(range: f64) -> f64 {
+    let power = 10_f64.powf((range / 5.0).log10().floor());
+    [1.0, 2.0, 5.0]
+        .into_iter()
+        .map(|it| it * power)
+        .find(|step| range <= step * 5.0)
+        .unwrap_or(power * 10.0)
+}
+
+impl Chart {
+    /// Empty if it has no value above zero.
+    pub(super) fn html(mut self) -> String {
+        self.lines.retain(|(_, values)| values.iter().flatten().any(|value| 0.0 < *value));
+        if self.lines.is_empty() {
+            return String::new();
+        }
+        let levels = self.levels();
+        let scale = |value: f64| if self.is_logarithmic { value.max(1e-3).log10() } else { value };
+        let [low, high] =
+            [levels.first(), levels.last()].map(|level| scale(level.copied().unwrap_or_default()));
+        let y = |value| 100.0 - 100.0 * (scale(value) - low) / (high - low);
+        let x = |place: f64| (100.0 * place / self.width).min(100.0);
+        let mut html = format!("<figure><figcaption><h3>{}</h3>", self.title);
+        html.extend(
+            self.lines
+                .iter()
+                .zip(0..)
+                .map(|((name, _), at)| format!("<span class='key c{at}'>{name}</span>")),
+        );
+        html += "</figcaption><div class=plot>";
+        for (from, to, name) in &self.spans {
+            html += &format!(
+                "<div class=span style='left:{:.2}%;width:{:.2}%'>{}</div>",
+                x(*from),
+                x(*to) - x(*from),
+                escaped(name)
+            );
+        }
+        html.extend(levels.iter().map(|it| {
+            format!(
+                "<div class=level style='top:{:.2}%'><span>{}</span></div>",
+                y(*it),
+                (self.unit)(*it)
+            )
+        }));
+        html.extend(self.ticks.iter().map(|(place, name)| {
+            format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*place))
+        }));
+        html += &format!(
+            "<svg viewBox='0 0 100 100' preserveAspectRatio=none role=img aria-label='{}'>",
+            self.title
+        );
+        for ((_, values), at) in self.lines.iter().zip(0..) {
+            let mut is_drawing = false;
+            html += &format!("<path class=c{at} d='");
+            for ((place, _), value) in self.places.iter().zip(values) {
+                // A stroke of no length shows a value without neighbours as a dot.
+                let (command, dot) = if std::mem::replace(&mut is_drawing, value.is_some()) {
+                    ("L", "")
+                } else {
+                    ("M", "h0")
+                };
+                html.extend(
+                    value.map(|value| format!("{command}{:.2} {:.2}{dot}", x(*place), y(value))),
+                );
+            }
+            html += "'/>";
+        }
+        let width = 100.0 / self.places.len() as f64;
+        for (at, (place, name)) in self.places.iter().enumerate() {
+            let values = self.lines.iter().filter_map(|(line, values)| {
+                Some(format!("\n{line}: {}", (self.unit)((*values.get(at)?)?)))
+            });
+            let (left, values) =
+                ((x(*place) - width / 2.0).clamp(0.0, 100.0 - width), values.collect::<String>());
+            html += &format!(
+                "<rect x={left:.2} width={width:.2} height=100><title>{name}{values}</title></rect>"
+            );
+        }
+        html + "</svg></div></figure>\n"
+    }
+
+    /// The values of the horizontal lines, rising; at least two.
+    fn levels(&self) -> Vec<f64> {
+        let values = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
+        let most = values().fold(1e-3, f64::max);
+        if !self.is_logarithmic {
+            return (0..=(most / step(most)).ceil() as u32)
+                .map(|at| f64::from(at) * step(most))
+                .collect();
+        }
+        let lowest = values().fold(most, f64::min).max(1e-3).log10().floor() as i32;
+        (lowest..=(most.log10().ceil() as i32).max(lowest + 1))
+            .map(|power| 10_f64.powi(power))
+            .collect()
+    }
+}

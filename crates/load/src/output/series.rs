@@ -1,0 +1,243 @@
+//! The totals so far as time series, with the names of k6's remote write: to be scraped, or pushed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::header::CONTENT_TYPE;
+use ottla_metrics::{Format, Point, collector_said, render_points, write_points};
+use ottla_net::Endpoint;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::Form;
+use crate::clock::since_1970;
+use crate::figures::{Key, Tags};
+use crate::metric::Kind;
+use crate::plan::Scenario;
+use crate::summary::Summary;
+use crate::trend::Stat;
+
+/// As k6's.
+const PUSH_INTERVAL: Duration = Duration::from_secs(5);
+/// Its value is sent as the header `Authorization`; a command line would show it to every user of the machine.
+const AUTHORIZATION: &str = "OTTLA_LOAD_AUTHORIZATION";
+
+#[derive(Clone, Default)]
+struct Latest {
+    points: Arc<[Point]>,
+    /// When the counters were zero, since 1970.
+    since: Duration,
+    is_last: bool,
+}
+
+pub(super) struct Series {
+    latest: watch::Sender<Latest>,
+    xk6_names: bool,
+    listeners: JoinSet<std::io::Result<()>>,
+    pushers: JoinSet<Result<(), String>>,
+    warnings: Arc<Mutex<Vec<String>>>,
+}
+
+impl Series {
+    pub(super) fn new(xk6_names: bool) -> Self {
+        Self {
+            latest: watch::Sender::default(),
+            xk6_names,
+            listeners: JoinSet::new(),
+            pushers: JoinSet::new(),
+            warnings: Arc::default(),
+        }
+    }
+
+    /// A port alone is one of the loopback interface.
+    pub(super) async fn serve(&mut self, address: &str) -> Result<(), String> {
+        let port = address.trim_start_matches(':').parse::<u16>();
+        let address = port.map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"));
+        let listener = tokio::net::TcpListener::bind(&address)
+            .await
+            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let latest = self.latest.subscribe();
+        let scrape = move || {
+            let text = render_points(Format::Prometheus, [(&[][..], &*latest.borrow().points)]);
+            std::future::ready(([(CONTENT_TYPE, ottla_metrics::CONTENT_TYPE)], text))
+        };
+        let routes = axum::Router::new().route("/metrics", axum::routing::get(scrape));
+        self.listeners.spawn(axum::serve(listener, routes).into_future());
+        Ok(())
+    }
+
+    /// A push that fails is not repeated: the next one has the totals too.
+    pub(super) fn push_to(&mut self, form: Form, url: &str) -> Result<(), String> {
+        // This gives `https` the certificates of the system.
+        let mut endpoint =
+            ottla_client::identity_provider(url, None).map_err(|error| error.to_string())?;
+        (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
+        let (mut latest, warnings) = (self.latest.subscribe(), Arc::clone(&self.warnings));
+        self.pushers.spawn(async move {
+            let mut has_warned = false;
+            loop {
+                let _ = tokio::time::timeout(PUSH_INTERVAL, latest.wait_for(|it| it.is_last)).await;
+                let now = latest.borrow().clone();
+                match push(form, &endpoint, &now).await {
+                    pushed if now.is_last => {
+                        return pushed.map_err(|why| {
+                            format!("{endpoint} has not got the final figures: {why}")
+                        });
+                    }
+                    Err(why) if !std::mem::replace(&mut has_warned, true) => {
+                        warnings.lock().push(format!("{endpoint}: {why}"))
+                    }
+                    _ => {}
+                }
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock())
+    }
+
+    pub(super) fn publish(&self, summary: &Summary) {
+        if !self.latest.is_closed() {
+            let since = summary.started + summary.figures.from;
+            self.latest.send_replace(Latest {
+                points: points(summary, self.xk6_names).into(),
+                since,
+                is_last: false,
+            });
+        }
+    }
+
+    /// Pushes a last time; returns what has failed.
+    pub(super) async fn finish(&mut self, summary: &Summary) -> Vec<String> {
+        self.publish(summary);
+        self.latest.send_modify(|latest| latest.is_last = true);
+        std::mem::take(&mut self.pushers)
+            .join_all()
+            .await
+            .into_iter()
+            .filter_map(Result::err)
+            .collect()
+    }
+}
+
+pub(super) fn tags(scenario: &Scenario, (metric, own): Key) -> Tags {
+    let own = metric.own_tag().zip(own).map(|(tag, value)| (tag.to_owned(), value.to_owned()));
+    scenario.tags.clone().into_iter().chain(own).collect()
+}
+
+fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
+    let mut points = Vec::new();
+    for ((key, scenario), values) in &summary.figures.series {
+        let tags =
+            summary.plan.scenarios.get(*scenario).map(|it| tags(it, *key)).unwrap_or_default();
+        let labels: Tags = tags
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(tag, value)| (label(&tag), value))
+            .collect();
+        let stats = match values.kind {
+            Kind::Counter | Kind::Data => vec![(Stat::Count, "_total".to_owned())],
+            Kind::Gauge => vec![(Stat::Value, String::new())],
+            kind => Stat::of(kind)
+                .iter()
+                .map(|stat| (*stat, format!("_{stat}").replace(['(', ')', '.'], "")))
+                .collect(),
+        };
+        // Prometheus has times in seconds.
+        let scale = if values.kind == Kind::Trend { 1e3 } else { 1.0 };
+        for (stat, suffix) in stats {
+            let Some(value) = values.stat(stat, summary.figures.seconds()) else { continue };
+            points.extend(key.0.names(xk6_names).map(|name| Point {
+                name: format!("k6_{name}{suffix}"),
+                is_counter: stat == Stat::Count,
+                labels: labels.clone(),
+                value: value / scale,
+            }));
+        }
+    }
+    points.sort_by(|one, other| one.name.cmp(&other.name));
+    points
+}
+
+fn label(tag: &str) -> String {
+    let name = tag.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+    if name.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        name
+    } else {
+        format!("tag_{name}")
+    }
+}
+
+async fn push(form: Form, endpoint: &Endpoint, latest: &Latest) -> Result<(), String> {
+    let authorization = std::env::var(AUTHORIZATION).ok();
+    let mut headers =
+        vec![("content-type", "application/x-protobuf"), ("user-agent", "ottla-load")];
+    headers.extend(authorization.as_deref().map(|it| ("authorization", it)));
+    let body = if form == Form::Otlp {
+        write_points(
+            &latest.points,
+            &[("service.name", "ottla-load")],
+            (latest.since, since_1970()),
+        )
+    } else {
+        headers.extend([
+            ("content-encoding", "snappy"),
+            ("x-prometheus-remote-write-version", "0.1.0"),
+        ]);
+        snap::raw::Encoder::new()
+            .compress_vec(&write_request(&latest.points))
+            .map_err(|error| error.to_string())?
+    };
+    let answer = endpoint.send(&headers, body.into()).await.map_err(|error| error.to_string())?;
+    let is_taken = (200..300).contains(&answer.status);
+    match (form == Form::Otlp).then(|| collector_said(is_taken, &answer.body)).flatten() {
+        None if is_taken => Ok(()),
+        said => Err(format!("status {} {}", answer.status, said.unwrap_or_default())),
+    }
+}
+
+/// Remote write 1.0, in which labels are sorted by name.
+fn write_request(points: &[Point]) -> Vec<u8> {
+    let timestamp = since_1970().as_millis() as i64;
+    let series = points.iter().map(|point| {
+        let mut labels = point.labels.clone();
+        labels.insert("__name__".to_owned(), point.name.clone());
+        let labels = labels.into_iter().map(|(name, value)| Label { name, value }).collect();
+        TimeSeries { labels, samples: vec![Sample { value: point.value, timestamp }] }
+    });
+    WriteRequest { series: series.collect() }.encode_to_vec()
+}
+
+#[derive(Message)]
+struct WriteRequest {
+    #[prost(message, repeated, tag = "1")]
+    series: Vec<TimeSeries>,
+}
+
+#[derive(Message)]
+struct TimeSeries {
+    #[prost(message, repeated, tag = "1")]
+    labels: Vec<Label>,
+    #[prost(message, repeated, tag = "2")]
+    samples: Vec<Sample>,
+}
+
+#[derive(Message)]
+struct Label {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+#[derive(Message)]
+struct Sample {
+    #[prost(double, tag = "1")]
+    value: f64,
+    #[prost(int64, tag = "2")]
+    timestamp: i64,
+}

@@ -1,0 +1,380 @@
+//! k6's executors: when an iteration starts, and on which virtual user (VU). Times count from the scenario's start.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::segment::Segment;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Executor {
+    /// Closed: each VU starts an iteration when its last one has ended.
+    Vus { ramps: Vec<Ramp>, ramp_down: Duration },
+    /// Closed, until so many iterations are done by all VUs together, or by each.
+    Iterations { vus: u64, iterations: u64, are_shared: bool, longest: Duration },
+    /// Open: iterations are due at a rate a second, however long they take.
+    Arrivals { ramps: Vec<Ramp>, prepared: u64, most: u64 },
+}
+
+/// A time during which a number changes evenly.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Ramp {
+    pub(crate) from: f64,
+    pub(crate) to: f64,
+    pub(crate) length: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Iteration {
+    pub(crate) vu: usize,
+    pub(crate) number: u64,
+    pub(crate) due: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    Start(Iteration),
+    /// The VU ends, even in an iteration.
+    Retire(usize),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) started: u64,
+    pub(crate) complete: u64,
+    pub(crate) interrupted: u64,
+    pub(crate) dropped: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pacer {
+    executor: Executor,
+    segment: Segment,
+    /// No iteration starts from then on, and those that run have `grace` to end.
+    end: Duration,
+    grace: Duration,
+    vus: Vec<Vu>,
+    idle: VecDeque<usize>,
+    /// VUs with lower numbers take part.
+    wanted: usize,
+    /// VUs that take part no more, with their last iteration and the end of its time.
+    leaving: VecDeque<(Duration, usize, u64)>,
+    /// Number of the next arrival, of all segments.
+    arrival: u64,
+    /// Iterations of this segment, if they are counted.
+    planned: Option<u64>,
+    pub(crate) counts: Counts,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Vu {
+    running: Option<u64>,
+    started: u64,
+}
+
+impl Executor {
+    pub(crate) fn length(&self) -> Duration {
+        match self {
+            Self::Vus { ramps, .. } | Self::Arrivals { ramps, .. } => {
+                ramps.iter().map(|it| it.length).sum()
+            }
+            Self::Iterations { longest, .. } => *longest,
+        }
+    }
+
+    /// The VUs that are prepared before the run, and the most that there can be.
+    pub(crate) fn vus(&self, segment: Segment) -> (u64, u64) {
+        let most = match self {
+            Self::Arrivals { prepared, most, .. } => {
+                return (segment.scale(*prepared), segment.scale(*most).max(1));
+            }
+            Self::Vus { ramps, .. } => {
+                ramps.iter().map(|it| it.from.max(it.to) as u64).max().unwrap_or(0)
+            }
+            Self::Iterations { vus, .. } => *vus,
+        };
+        (segment.scale(most), segment.scale(most))
+    }
+}
+
+impl Counts {
+    pub(crate) fn running(self) -> u64 {
+        self.started - self.complete - self.interrupted
+    }
+}
+
+impl Pacer {
+    pub(crate) fn new(executor: Executor, grace: Duration, segment: Segment) -> Self {
+        let planned = match executor {
+            // In proportion to the VUs, since a segment may have none.
+            Executor::Iterations { vus, iterations, are_shared: true, .. } => {
+                let own = segment.range(vus);
+                Some(iterations * own.end / vus - iterations * own.start / vus)
+            }
+            Executor::Iterations { vus, iterations, .. } => Some(segment.scale(vus) * iterations),
+            _ => None,
+        };
+        Self {
+            end: executor.length(),
+            executor,
+            segment,
+            grace,
+            vus: Vec::new(),
+            idle: VecDeque::new(),
+            wanted: 0,
+            leaving: VecDeque::new(),
+            arrival: 0,
+            planned,
+            counts: Counts::default(),
+        }
+    }
+
+    /// Ends it early; what was planned for later does not count as dropped.
+    pub(crate) fn stop(&mut self, now: Duration, grace: Duration) {
+        (self.end, self.grace, self.planned) = (self.end.min(now), self.grace.min(grace), None);
+    }
+
+    /// From 0 to 1.
+    pub(crate) fn progress(&self, now: Duration) -> f64 {
+        match self.planned {
+            Some(planned) => self.counts.complete as f64 / planned.max(1) as f64,
+            None => now.min(self.end).div_duration_f64(self.executor.length()),
+        }
+    }
+
+    pub(crate) fn is_ending(&self, now: Duration) -> bool {
+        self.end <= now
+    }
+
+    /// Frees an iteration's VU; returns false if it was interrupted before.
+    pub(crate) fn finished(&mut self, iteration: Iteration) -> bool {
+        let vu = self.vus.get_mut(iteration.vu);
+        let counts =
+            vu.and_then(|vu| vu.running.take_if(|number| *number == iteration.number)).is_some();
+        if counts {
+            self.counts.complete += 1;
+            self.idle.push_back(iteration.vu);
+        }
+        counts
+    }
+
+    /// Gives the orders that are due; returns when time alone brings the next, or `None` if the scenario is over.
+    pub(crate) fn advance(
+        &mut self,
+        now: Duration,
+        give: &mut impl FnMut(Order),
+    ) -> Option<Duration> {
+        let next = match &self.executor {
+            Executor::Arrivals { .. } => self.arrive(now, give),
+            _ if self.end <= now => self.end,
+            Executor::Iterations { vus, iterations, .. } => {
+                let each = *iterations;
+                self.want(self.segment.scale(*vus) as usize, now);
+                self.repeat(now, each, give);
+                self.end
+            }
+            Executor::Vus { ramps, ramp_down } => {
+                self.want(level(ramps, now, self.segment), now + *ramp_down);
+                self.repeat(now, u64::MAX, give);
+                now + RAMP_STEP
+            }
+        };
+        if now < self.end && self.planned != Some(self.counts.complete) {
+            return Some(next.min(self.end));
+        }
+        if 0 < self.counts.running() && now < self.end + self.grace {
+            return Some(self.end + self.grace);
+        }
+        self.counts.interrupted += self.counts.running();
+        self.counts.dropped =
+            self.planned.map_or(self.counts.dropped, |all| all - self.counts.started);
+        self.vus.iter_mut().for_each(|vu| vu.running = None);
+        None
+    }
+
+    fn arrive(&mut self, now: Duration, give: &mut impl FnMut(Order)) -> Duration {
+        let (_, most) = self.executor.vus(self.segment);
+        // A rate that this machine cannot make must not keep the caller from doing anything else.
+        for _ in 0..ARRIVALS_AT_ONCE {
+            let Executor::Arrivals { ramps, .. } = &self.executor else { break };
+            let Some(due) = arrival(ramps, self.arrival).filter(|due| *due < self.end) else {
+                return self.end;
+            };
+            if self.segment.has_arrival(self.arrival) {
+                if now < due {
+                    return due;
+                }
+                match self.idle.pop_back() {
+                    Some(vu) => self.start(vu, due, give),
+                    None if (self.vus.len() as u64) < most => {
+                        self.vus.push(Vu::default());
+                        self.start(self.vus.len() - 1, due, give);
+                    }
+                    None => self.counts.dropped += 1,
+                }
+            }
+            self.arrival += 1;
+        }
+        now
+    }
+
+    fn want(&mut self, wanted: usize, leave_by: Duration) {
+        self.vus.resize(self.vus.len().max(wanted), Vu::default());
+        let changed =
+            self.vus.iter().enumerate().take(wanted.max(self.wanted)).skip(wanted.min(self.wanted));
+        for (place, vu) in changed {
+            match vu.running {
+                Some(number) if wanted <= place => {
+                    self.leaving.push_back((leave_by, place, number))
+                }
+                Some(_) => {}
+                None => self.idle.push_back(place),
+            }
+        }
+        self.wanted = wanted;
+    }
+
+    fn repeat(&mut self, now: Duration, each: u64, give: &mut impl FnMut(Order)) {
+        while let Some((_, place, number)) = self.leaving.pop_front_if(|(by, ..)| *by <= now) {
+            let vu = self.vus.get_mut(place).filter(|_| self.wanted <= place);
+            if vu.and_then(|vu| vu.running.take_if(|running| *running == number)).is_some() {
+                self.counts.interrupted += 1;
+                give(Order::Retire(place));
+            }
+        }
+        while let Some(place) = self.idle.pop_front() {
+            let Some(vu) = self.vus.get(place).filter(|vu| vu.running.is_none()) else { continue };
+            if place < self.wanted && vu.started < each && self.planned != Some(self.counts.started)
+            {
+                self.start(place, now, give);
+            } else {
+                give(Order::Retire(place));
+            }
+        }
+    }
+
+    fn start(&mut self, place: usize, due: Duration, give: &mut impl FnMut(Order)) {
+        let Some(vu) = self.vus.get_mut(place) else { return };
+        let number = self.counts.started;
+        *vu = Vu { running: Some(number), started: vu.started + 1 };
+        self.counts.started += 1;
+        give(Order::Start(Iteration { vu: place, number, due }));
+    }
+}
+
+/// The number of VUs at a time. As in k6, a step is taken when the ramp reaches it.
+fn level(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
+    for ramp in ramps {
+        if time < ramp.length {
+            let [from, to] = [ramp.from, ramp.to].map(|vus| segment.scale(vus as u64) as f64);
+            return (from + ((to - from) * time.div_duration_f64(ramp.length)).trunc()) as usize;
+        }
+        time -= ramp.length;
+    }
+    0
+}
+
+/// When the area under the rate reaches `number`.
+fn arrival(ramps: &[Ramp], number: u64) -> Option<Duration> {
+    let (mut left, mut begin) = (number as f64, Duration::ZERO);
+    for Ramp { from, to, length } in ramps {
+        let area = (from + to) / 2.0 * length.as_secs_f64();
+        if left < area {
+            let slope = (to - from) / length.as_secs_f64();
+            // The form of the quadratic's root that also holds without a slope.
+            let seconds = 2.0 * left / (from + (from * from + 2.0 * slope * left).max(0.0).sqrt());
+            return Some(begin + Duration::try_from_secs_f64(seconds).unwrap_or_default());
+        }
+        left -= area;
+        begin += *length;
+    }
+    None
+}
+
+const RAMP_STEP: Duration = Duration::from_millis(20);
+const ARRIVALS_AT_ONCE: u32 = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn ramps(all: &[(u32, u32, u32)]) -> Vec<Ramp> {
+        all.iter()
+            .map(|(from, to, seconds)| Ramp {
+                from: (*from).into(),
+                to: (*to).into(),
+                length: SECOND * *seconds,
+            })
+            .collect()
+    }
+
+    /// Complete, interrupted and dropped iterations if each takes so long, and when they were due, in milliseconds.
+    fn play(executor: &Executor, segment: &str, takes_ms: u64) -> ([u64; 3], Vec<u128>) {
+        let mut pacer = Pacer::new(executor.clone(), SECOND, segment.parse().unwrap());
+        let (mut now, mut running, mut due) = (Duration::ZERO, VecDeque::new(), Vec::new());
+        while let Some(next) = pacer.advance(now, &mut |order| {
+            if let Order::Start(iteration) = order {
+                due.push(iteration.due.as_millis());
+                running.push_back((now + Duration::from_millis(takes_ms), iteration));
+            }
+        }) {
+            now = running.front().map_or(next, |(end, _)| next.min(*end));
+            while let Some((_, iteration)) = running.pop_front_if(|(end, _)| *end <= now) {
+                pacer.finished(iteration);
+            }
+        }
+        ([pacer.counts.complete, pacer.counts.interrupted, pacer.counts.dropped], due)
+    }
+
+    #[test]
+    fn arrivals_keep_their_times_and_are_dropped_without_a_free_vu() {
+        let constant = Executor::Arrivals { ramps: ramps(&[(4, 4, 2)]), prepared: 1, most: 2 };
+        assert_eq!(play(&constant, "1", 10).0, [8, 0, 0]);
+        assert_eq!(play(&constant, "1", 900), ([4, 0, 4], vec![0, 250, 1000, 1250]));
+        assert_eq!(play(&constant, "1", 9000).0, [0, 2, 6]);
+        let hill =
+            Executor::Arrivals { ramps: ramps(&[(0, 4, 2), (4, 0, 2)]), prepared: 1, most: 9 };
+        assert_eq!(play(&hill, "1", 10).1, [0, 1000, 1414, 1732, 2000, 2267, 2585, 3000]);
+    }
+
+    #[test]
+    fn a_pacer_that_is_late_counts_from_the_times_that_were_meant() {
+        let executor = Executor::Arrivals { ramps: ramps(&[(2, 2, 9)]), prepared: 1, most: 9 };
+        let mut orders = Vec::new();
+        Pacer::new(executor, SECOND, Segment::default())
+            .advance(SECOND, &mut |order| orders.push(order));
+        assert_eq!(orders[1], Order::Start(Iteration { vu: 1, number: 1, due: SECOND / 2 }));
+    }
+
+    #[test]
+    fn closed_executors_repeat_until_their_count_or_time_is_over() {
+        let counted = |are_shared| Executor::Iterations {
+            vus: 3,
+            iterations: 10,
+            are_shared,
+            longest: SECOND * 2,
+        };
+        assert_eq!(play(&counted(true), "1", 10).0, [10, 0, 0]);
+        assert_eq!(play(&counted(false), "1", 10).0, [30, 0, 0]);
+        assert_eq!(play(&counted(false), "1", 900).0, [9, 0, 21]);
+        let hill = |ramp_down| Executor::Vus { ramps: ramps(&[(0, 2, 2), (2, 0, 2)]), ramp_down };
+        assert_eq!(play(&hill(SECOND), "1", 1500), ([3, 0, 0], vec![1000, 2000, 2500]));
+        assert_eq!(play(&hill(Duration::ZERO), "1", 1500).0, [2, 1, 0]);
+    }
+
+    #[test]
+    fn segments_together_make_the_whole_load() {
+        for executor in [
+            Executor::Arrivals { ramps: ramps(&[(0, 300, 2)]), prepared: 1, most: 99 },
+            Executor::Iterations { vus: 2, iterations: 300, are_shared: true, longest: SECOND * 9 },
+            Executor::Vus { ramps: ramps(&[(7, 7, 1)]), ramp_down: SECOND },
+        ] {
+            let mut parts =
+                ["1/3", "1/3:50%", "0.5:1"].map(|segment| play(&executor, segment, 10).1).concat();
+            parts.sort_unstable();
+            assert_eq!(parts, play(&executor, "0:1", 10).1);
+        }
+        assert!(["1:0", "2", "0:1/0", "a"].iter().all(|wrong| wrong.parse::<Segment>().is_err()));
+    }
+}

@@ -1,0 +1,210 @@
+//! Keys and values of generated records.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use crate::error::unknown;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Values {
+    /// Random bytes, followed by this share of zeros.
+    Generated {
+        size: Size,
+        compressibility: f64,
+    },
+    Template(Vec<Piece>),
+    /// One of these, by chance.
+    Given(Arc<[Vec<u8>]>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Size {
+    Between(usize, usize),
+    Normal { mean: f64, deviation: f64 },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Piece {
+    Text(String),
+    Number,
+    Key,
+    Time,
+    Uuid,
+    Integer(i64, i64),
+    Letters(usize),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Keys {
+    pub(crate) count: u64,
+    pub(crate) spread: Spread,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Spread {
+    Uniform,
+    Sequential,
+    /// The n-th key comes 1/n times as often as the first.
+    Zipf,
+}
+
+#[derive(Debug)]
+pub(crate) struct Generator {
+    values: Values,
+    keys: Option<Keys>,
+    random: Rng,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+/// The largest value, in bytes; a broker takes no larger request by default.
+pub(crate) const VALUE_MAX: usize = 100 << 20;
+
+pub(crate) fn template(text: &str) -> Result<Vec<Piece>, String> {
+    let mut parts = text.split("{{");
+    let mut pieces = vec![Piece::Text(parts.next().unwrap_or_default().to_owned())];
+    for part in parts {
+        let (field, text) = part.split_once("}}").ok_or("`{{` is not closed by `}}`")?;
+        let piece = match field.split_whitespace().collect::<Vec<_>>()[..] {
+            ["number"] => Some(Piece::Number),
+            ["key"] => Some(Piece::Key),
+            ["time"] => Some(Piece::Time),
+            ["uuid"] => Some(Piece::Uuid),
+            ["int", low, high] => low
+                .parse()
+                .ok()
+                .zip(high.parse().ok())
+                .filter(|(low, high)| low <= high)
+                .map(|(low, high)| Piece::Integer(low, high)),
+            ["letters", count] => {
+                count.parse().ok().filter(|count| *count <= VALUE_MAX).map(Piece::Letters)
+            }
+            _ => None,
+        };
+        let known = ["number", "key", "time", "uuid", "int LOW HIGH", "letters COUNT"];
+        pieces.extend([
+            piece.ok_or_else(|| unknown("field", field.trim(), known))?,
+            Piece::Text(text.to_owned()),
+        ]);
+    }
+    Ok(pieces)
+}
+
+impl Generator {
+    pub(crate) fn new(values: Values, keys: Option<Keys>, seed: u64) -> Self {
+        Self { values, keys, random: Rng::with_seed(seed), key: Vec::new(), value: Vec::new() }
+    }
+
+    /// Key and value of a producer's record with this number.
+    pub(crate) fn next(&mut self, number: u64, millis: i64) -> (Option<&[u8]>, &[u8]) {
+        let Self { values, keys, random, key, value } = self;
+        key.clear();
+        value.clear();
+        // Writing to memory does not fail.
+        let _ = keys.map(|keys| write!(key, "{}", keys.pick(number, random)));
+        let value = match values {
+            Values::Given(all) => all.get(random.usize(..all.len())).unwrap_or(value),
+            Values::Generated { size, compressibility } => {
+                value.resize(size.pick(random), 0);
+                let length = (value.len() as f64 * (1.0 - *compressibility)) as usize;
+                random.fill(value.get_mut(..length).unwrap_or_default());
+                value
+            }
+            Values::Template(pieces) => {
+                let _ = pieces.iter().try_for_each(|piece| match piece {
+                    Piece::Text(text) => value.write_all(text.as_bytes()),
+                    Piece::Number => write!(value, "{number}"),
+                    Piece::Key => value.write_all(key),
+                    Piece::Time => write!(value, "{millis}"),
+                    Piece::Integer(low, high) => write!(value, "{}", random.i64(*low..=*high)),
+                    Piece::Letters(count) => {
+                        (0..*count).try_for_each(|_| value.write_all(&[random.u8(b'a'..=b'z')]))
+                    }
+                    Piece::Uuid => {
+                        let [a, b, c, d, e] =
+                            [32, 16, 12, 14, 48].map(|bits| random.u64(..1 << bits));
+                        write!(value, "{a:08x}-{b:04x}-4{c:03x}-{:04x}-{e:012x}", 0x8000 | d)
+                    }
+                });
+                value
+            }
+        };
+        (keys.map(|_| &key[..]), value)
+    }
+}
+
+impl Size {
+    fn pick(self, random: &mut Rng) -> usize {
+        match self {
+            Self::Between(least, most) => random.usize(least..=most),
+            Self::Normal { mean, deviation } => {
+                // Box and Muller's transform.
+                let normal = (-2.0 * (1.0 - random.f64()).ln()).sqrt()
+                    * (std::f64::consts::TAU * random.f64()).cos();
+                ((mean + deviation * normal).round() as usize).min(VALUE_MAX)
+            }
+        }
+    }
+}
+
+impl Keys {
+    fn pick(self, number: u64, random: &mut Rng) -> u64 {
+        match self.spread {
+            Spread::Uniform => random.u64(..self.count),
+            Spread::Sequential => number % self.count,
+            // Ranks are drawn with weight ln(1 + 1/n) and thinned to 1/n; at least 69 % of the draws are kept.
+            Spread::Zipf => loop {
+                let rank = (self.count as f64 + 1.0).powf(random.f64()).floor();
+                if random.f64() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {
+                    break (rank as u64).min(self.count) - 1;
+                }
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_record::{Compression, compress};
+
+    use super::*;
+
+    #[test]
+    fn values_have_their_size_and_compress_by_their_share() {
+        let values = Values::Generated {
+            size: Size::Normal { mean: 1000.0, deviation: 100.0 },
+            compressibility: 0.75,
+        };
+        let mut generator = Generator::new(values, None, 1);
+        let all: Vec<u8> =
+            (0..500).flat_map(|number| generator.next(number, 0).1.to_vec()).collect();
+        assert!(all.len().abs_diff(500_000) < 10_000);
+        assert!(
+            compress(Compression::Zstd.into(), &all).unwrap().len().abs_diff(all.len() / 4) < 5_000
+        );
+    }
+
+    #[test]
+    fn zipfs_keys_fall_with_their_rank() {
+        let (mut random, mut counts) = (Rng::with_seed(1), [0_u32; 4]);
+        (0..25_000).for_each(|_| {
+            counts[Keys { count: 4, spread: Spread::Zipf }.pick(0, &mut random) as usize] += 1
+        });
+        assert!(
+            counts.iter().zip(1..).all(|(count, rank)| count.abs_diff(12_000 / rank) < 300),
+            "{counts:?}"
+        );
+    }
+
+    #[test]
+    fn a_template_is_filled() {
+        let values = Values::Template(
+            template(r#"{"k":{{key}},"n":{{ number }},"at":{{time}},"i":{{int 5 5}}}"#).unwrap(),
+        );
+        let mut generator =
+            Generator::new(values, Some(Keys { count: 4, spread: Spread::Sequential }), 1);
+        assert_eq!(generator.next(6, 9), (Some(&b"2"[..]), &br#"{"k":2,"n":6,"at":9,"i":5}"#[..]));
+    }
+}

@@ -1,0 +1,193 @@
+//! What a load consists of. Every mistake in a file is found here, before anything is sent.
+
+mod file;
+mod omb;
+mod scenario;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use ottla_client::NewTopic;
+
+use crate::check::Check;
+use crate::error::LoadError;
+use crate::faults::Fault;
+use crate::figures::Tags;
+use crate::metric::Metric;
+use crate::pacer::Executor;
+use crate::payload::{Keys, Values};
+use crate::threshold::Threshold;
+use crate::trend::Stat;
+
+/// Scenarios with their topics and thresholds. It has no `Debug`, since clients' settings may have passwords.
+pub struct Plan {
+    pub(crate) name: String,
+    pub(crate) driver: String,
+    brokers: Option<String>,
+    pub(crate) topics: Vec<NewTopic>,
+    pub(crate) deletes_topics: bool,
+    pub(crate) setup_timeout: Duration,
+    pub(crate) teardown_timeout: Duration,
+    /// Figures of this first time are not in the totals.
+    pub(crate) warmup: Duration,
+    /// Keys of Kafka's clients.
+    pub(crate) client: BTreeMap<String, String>,
+    pub(crate) scenarios: Vec<Scenario>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) thresholds: Vec<Threshold>,
+    pub(crate) trend_stats: Vec<Stat>,
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Scenario {
+    pub(crate) name: String,
+    /// For people.
+    pub(crate) about: String,
+    pub(crate) executor: Executor,
+    pub(crate) start: Duration,
+    pub(crate) grace: Duration,
+    /// With `scenario`.
+    pub(crate) tags: Tags,
+    pub(crate) client: BTreeMap<String, String>,
+    pub(crate) topics: Vec<String>,
+    pub(crate) group: Option<String>,
+    /// In an iteration.
+    pub(crate) records: u64,
+    pub(crate) values: Values,
+    pub(crate) keys: Option<Keys>,
+    pub(crate) is_checked: bool,
+    pub(crate) action: Action,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Action {
+    /// With readers it is `e2e`.
+    Produce {
+        producers: usize,
+        readers: Option<Readers>,
+    },
+    Consume,
+    /// With a topic to read it copies.
+    Transaction {
+        abort_rate: f64,
+        from: Option<String>,
+    },
+    Admin(AdminCall),
+    Churn {
+        stay: Duration,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Readers {
+    /// Each reads every record.
+    pub(crate) subscriptions: usize,
+    /// In a subscription.
+    pub(crate) consumers: usize,
+    /// They begin when so many bytes are acknowledged.
+    pub(crate) backlog: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AdminCall {
+    Metadata,
+    ListOffsets,
+    ListGroups,
+    CreateAndDelete,
+}
+
+impl Plan {
+    /// Reads YAML, or TOML if the name ends in `.toml`. `tags` are added to every sample.
+    ///
+    /// # Errors
+    /// [`LoadError::Invalid`], with the file and the key.
+    pub fn read(path: &Path, tags: &BTreeMap<String, String>) -> Result<Self, LoadError> {
+        tree::load(path)
+            .and_then(|tree| file::read(&tree, path, tags))
+            .map_err(|why| invalid(path, &why))
+    }
+
+    /// Reads a workload and a driver of the OpenMessaging Benchmark.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn read_omb(
+        workload: &Path,
+        driver: &Path,
+        tags: &BTreeMap<String, String>,
+    ) -> Result<Self, LoadError> {
+        let read = tree::load(driver)
+            .and_then(|tree| omb::Driver::read(&tree))
+            .map_err(|why| invalid(driver, &why))?;
+        tree::load(workload)
+            .and_then(|tree| read.plan(&tree, workload, tags))
+            .map_err(|why| invalid(workload, &why))
+    }
+
+    /// `bootstrap.servers`, if the file has it.
+    pub fn brokers(&self) -> Option<&str> {
+        self.brokers.as_deref()
+    }
+
+    /// The name of each scenario and what it does; faults come last.
+    pub fn describe(&self) -> impl Iterator<Item = (&str, String)> {
+        let scenarios = self.scenarios.iter().map(|it| (it.name.as_str(), it.about.clone()));
+        scenarios.chain(self.faults.iter().map(|it| (it.name.as_str(), it.about())))
+    }
+}
+
+fn invalid(path: &Path, why: &str) -> LoadError {
+    LoadError::Invalid(format!("{}: {why}", path.display()))
+}
+
+impl Scenario {
+    pub(crate) fn writes(&self) -> bool {
+        matches!(self.action, Action::Produce { .. } | Action::Transaction { .. })
+    }
+
+    /// The topic that it copies.
+    pub(crate) fn source(&self) -> Option<&String> {
+        if let Action::Transaction { from, .. } = &self.action { from.as_ref() } else { None }
+    }
+
+    pub(crate) fn checks(&self) -> &'static [Check] {
+        use Check::{ExactlyOnce, NoDuplicates, NoLoss, Offsets, Order, Readable};
+        match self.action {
+            _ if !self.is_checked => &[],
+            Action::Produce { .. } => {
+                &[Readable, NoLoss, NoDuplicates, Order, Offsets, Check::CommittedOnly]
+            }
+            Action::Transaction { from: Some(_), .. } => &[Readable, ExactlyOnce],
+            Action::Transaction { .. } => &Check::ALL,
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn measures(&self, metric: Metric) -> bool {
+        let reads = matches!(
+            self.action,
+            Action::Consume | Action::Churn { .. } | Action::Produce { readers: Some(_), .. }
+        );
+        match metric {
+            Metric::Checks => !self.checks().is_empty(),
+            Metric::Produce
+            | Metric::ProduceFailed
+            | Metric::Sent
+            | Metric::SendDelay
+            | Metric::DataSent => self.writes(),
+            Metric::Lag
+            | Metric::Fetch
+            | Metric::Received
+            | Metric::Rebalances
+            | Metric::DataReceived => reads || self.source().is_some(),
+            Metric::EndToEnd => reads,
+            Metric::Transaction => matches!(self.action, Action::Transaction { .. }),
+            Metric::Admin => matches!(self.action, Action::Admin(_)),
+            Metric::Join => matches!(self.action, Action::Churn { .. }),
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Translates a workload and a driver of the OpenMessaging Benchmark to a scenario file.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_client::{ClientOptions, Settings};
+use serde_json::{Map, Value, json};
+
+use super::Plan;
+use super::tree::{Node, Parsed};
+use crate::figures::Tags;
+
+const WORKLOAD_KEYS: &str = "name topics partitionsPerTopic keyDistributor messageSize useRandomizedPayloads randomBytesRatio \
+    randomizedPayloadPoolSize payloadFile subscriptionsPerTopic producersPerTopic consumerPerSubscription producerRate \
+    consumerBacklogSizeGB backlogDrainRatio testDurationMinutes warmupDurationMinutes";
+/// The rate by which its workloads ask for as much as possible.
+const UNLIMITED: f64 = 1e7;
+
+pub(super) struct Driver {
+    name: String,
+    replicas: u64,
+    topic: BTreeMap<String, String>,
+    client: BTreeMap<String, String>,
+    ignored: Vec<String>,
+}
+
+impl Driver {
+    pub(super) fn read(tree: &Value) -> Parsed<Self> {
+        let root = Node::root(tree);
+        let class = root.at("driverClass").text()?;
+        if !["kafka", "redpanda"].iter().any(|kind| class.to_lowercase().contains(kind)) {
+            return Err(format!("driverClass: {class} is not a driver for Kafka"));
+        }
+        root.only("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
+        let block = |key: &str| -> Parsed<BTreeMap<String, String>> {
+            let text = root.at(key).or(String::new(), Node::text)?;
+            let all = ottla_config::properties::parse(&text)
+                .map_err(|error| root.at(key).wrong(error))?;
+            Ok(all.into_iter().map(|it| (it.key, it.value)).collect())
+        };
+        let all = block("commonConfig")?
+            .into_iter()
+            .chain(block("consumerConfig")?)
+            .chain(block("producerConfig")?);
+        let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            all.partition(|(key, _)| Settings::knows(key));
+        // Its consumers commit by themselves when the client does not.
+        client.remove("enable.auto.commit");
+        Settings::new(ClientOptions::new(Vec::new()), &client)
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            name: root.at("name").text()?,
+            replicas: root.at("replicationFactor").whole(1..=100)?,
+            topic: block("topicConfig")?,
+            client,
+            ignored: ignored.into_keys().collect(),
+        })
+    }
+
+    pub(super) fn plan(self, tree: &Value, path: &Path, tags: &Tags) -> Parsed<Plan> {
+        let root = Node::root(tree);
+        root.only(WORKLOAD_KEYS)?;
+        let prefix = format!("omb-{}", crate::clock::since_1970().as_millis());
+        let names: Vec<String> =
+            (0..root.at("topics").whole(1..=100_000)?).map(|at| format!("{prefix}-{at}")).collect();
+        let partitions = root.at("partitionsPerTopic").whole(1..=1_000_000)?;
+        let topic = json!({"partitions": partitions, "replicationFactor": self.replicas, "configs": self.topic});
+        let warmup = root.at("warmupDurationMinutes").or(1.0, |it| it.number(1e5))? * 60.0;
+        let file = json!({
+            "name": root.at("name").text()?,
+            "client": self.client,
+            "setup": {"topics": names.iter().map(|name| (name.clone(), topic.clone())).collect::<Map<_, _>>()},
+            "setupTimeout": "10m",
+            "teardown": {"deleteTopics": true},
+            "warmup": format!("{warmup}s"),
+            "scenarios": {"workload": scenario(&root, path, &names, warmup)?},
+        });
+        let mut plan = super::file::read(&file, Path::new(""), tags)?;
+        plan.driver = self.name;
+        if !self.ignored.is_empty() {
+            plan.warnings.push(format!(
+                "these keys of the driver have no effect here: {}",
+                self.ignored.join(", ")
+            ));
+        }
+        Ok(plan)
+    }
+}
+
+fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> Parsed<Value> {
+    let for_all =
+        |key| root.at(key).whole(0..=100_000).map(|each| (each * topics.len() as u64).min(10_000));
+    let (producers, consumers) =
+        (for_all("producersPerTopic")?, for_all("consumerPerSubscription")?);
+    let subscriptions = root.at("subscriptionsPerTopic").whole(0..=10_000)?;
+    let (rate, size) =
+        (root.at("producerRate").number(1e12)?, root.at("messageSize").whole(1..=100 << 20)?);
+    let backlog = root.at("consumerBacklogSizeGB").or(0.0, |it| it.number(1e6))?
+        * f64::from(1 << 30)
+        / subscriptions.max(1) as f64;
+    let filling = if rate == 0.0 { 0.0 } else { backlog / (rate * size as f64) };
+    let seconds = warmup + filling + root.at("testDurationMinutes").number(1e5)? * 60.0;
+    let keys = [
+        ("NO_KEY", None),
+        ("KEY_ROUND_ROBIN", Some("sequential")),
+        ("RANDOM_NANO", Some("uniform")),
+    ];
+    let keys = root.at("keyDistributor").or(None, |it| it.choice("distributor", &keys))?;
+    let mut parts = vec![json!({
+        "topic": topics,
+        "producers": producers,
+        "duration": format!("{seconds}s"),
+        "value": value(root, path, size)?,
+        "key": keys.map(|spread| json!({"count": 10_000, "distribution": spread})),
+    })];
+    parts.push(match rate == 0.0 || UNLIMITED <= rate {
+        true => json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}),
+        false => json!({"rate": rate, "maxVUs": 1_000_000}),
+    });
+    if 0 < subscriptions * consumers {
+        let group = topics.first().filter(|_| backlog == 0.0);
+        parts.push(json!({"action": "e2e", "subscriptions": subscriptions, "consumers": consumers, "group": group, "backlog": backlog as u64}));
+    }
+    Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())
+}
+
+fn value(root: &Node<'_>, path: &Path, size: u64) -> Parsed<Value> {
+    if root.at("useRandomizedPayloads").or(false, Node::truth)? {
+        return Ok(
+            json!({"size": size, "compressibility": 1.0 - root.at("randomBytesRatio").or(0.0, |it| it.number(1.0))?}),
+        );
+    }
+    let Some(name) = root.at("payloadFile").maybe(Node::text)? else {
+        return Ok(json!({"size": size}));
+    };
+    // It is named from the benchmark's top folder.
+    let folders = [Path::new("")].into_iter().chain(path.ancestors().skip(1));
+    let found = folders.map(|folder| folder.join(&name)).find(|file| file.is_file());
+    let found = found.ok_or_else(|| {
+        format!("payloadFile: {name} is neither here nor in a folder above the workload")
+    })?;
+    Ok(json!({"file": found.to_string_lossy()}))
+}

@@ -1,0 +1,181 @@
+//! Reads YAML and TOML as one kind of tree, whose errors name their place.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::Read;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::error::unknown;
+use crate::units::{parse_size, parse_time};
+
+pub(super) type Parsed<T> = Result<T, String>;
+
+/// A value with its place; a key that is missing has the value null.
+#[derive(Clone)]
+pub(super) struct Node<'a> {
+    pub(super) value: &'a Value,
+    path: String,
+}
+
+pub(super) fn read_file(path: &Path, mebibytes_max: u64) -> Parsed<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take((mebibytes_max << 20) + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| error.to_string())? as u64 <= mebibytes_max << 20 {
+        true => Ok(bytes),
+        false => Err(format!("the file is larger than the limit of {mebibytes_max} MiB")),
+    }
+}
+
+pub(super) fn load(path: &Path) -> Parsed<Value> {
+    let ends_in = |end: &str| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(end));
+    if ends_in("js") || ends_in("ts") {
+        return Err(
+            "scripts are not run; write its options as YAML or TOML (docs/load.md)".to_owned()
+        );
+    }
+    let text = ottla_console::text_of(&read_file(path, 4)?).map_err(|error| error.to_string())?;
+    if ends_in("toml") {
+        // The library's own text quotes the line, which may have a password.
+        return toml::from_str(&text).map_err(|error| {
+            let before = text.get(..error.span().unwrap_or_default().start).unwrap_or_default();
+            format!("line {}: {}", 1 + before.matches('\n').count(), error.message())
+        });
+    }
+    // This type refuses a key that stands twice.
+    let mut yaml: serde_norway::Value = serde_norway::from_str(&text).map_err(|error| {
+        let has_tabs = text.lines().any(|line| line.trim_start_matches(' ').starts_with('\t'));
+        format!("{error}{}", if has_tabs { "; YAML is indented with spaces, not tabs" } else { "" })
+    })?;
+    yaml.apply_merge().map_err(|error| error.to_string())?;
+    serde_json::to_value(yaml).map_err(|error| error.to_string())
+}
+
+impl<'a> Node<'a> {
+    pub(super) fn root(value: &'a Value) -> Self {
+        Self { value, path: String::new() }
+    }
+
+    pub(super) fn wrong(&self, why: impl Display) -> String {
+        if self.path.is_empty() { why.to_string() } else { format!("{}: {why}", self.path) }
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        !self.value.is_null()
+    }
+
+    pub(super) fn at(&self, key: &str) -> Self {
+        let path =
+            if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
+        Self { value: self.value.get(key).unwrap_or(&Value::Null), path }
+    }
+
+    /// Reads it if it is set.
+    pub(super) fn or<T>(&self, default: T, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<T> {
+        if self.is_set() { read(self) } else { Ok(default) }
+    }
+
+    pub(super) fn maybe<T>(&self, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<Option<T>> {
+        self.or(None, |node| read(node).map(Some))
+    }
+
+    pub(super) fn entries(&self) -> Parsed<Vec<(&'a str, Self)>> {
+        match self.value {
+            Value::Null => Ok(Vec::new()),
+            Value::Object(all) => Ok(all.keys().map(|key| (key.as_str(), self.at(key))).collect()),
+            _ => Err(self.wrong("keys with values are expected here")),
+        }
+    }
+
+    /// Refuses other keys than these, which are separated by spaces.
+    pub(super) fn only(&self, keys: &str) -> Parsed<&Self> {
+        match self
+            .entries()?
+            .iter()
+            .find(|(key, _)| !keys.split_whitespace().any(|known| known == *key))
+        {
+            Some((key, _)) => Err(self.wrong(unknown("key", key, keys.split_whitespace()))),
+            None => Ok(self),
+        }
+    }
+
+    /// One value stands for a list of one.
+    pub(super) fn items(&self) -> Vec<Self> {
+        match self.value {
+            Value::Null => Vec::new(),
+            Value::Array(all) => all
+                .iter()
+                .zip(0..)
+                .map(|(value, at)| Self { value, path: format!("{}[{at}]", self.path) })
+                .collect(),
+            _ => vec![self.clone()],
+        }
+    }
+
+    pub(super) fn text(&self) -> Parsed<String> {
+        match self.value {
+            Value::String(text) => Ok(text.clone()),
+            Value::Number(_) | Value::Bool(_) => Ok(self.value.to_string()),
+            Value::Null => Err(self.wrong("is missing")),
+            _ => Err(self.wrong("a single value is expected here")),
+        }
+    }
+
+    fn parsed<T>(&self, takes: &str, parse: impl FnOnce(&str) -> Option<T>) -> Parsed<T> {
+        let text = self.text()?;
+        parse(text.trim()).ok_or_else(|| self.wrong(format!("`{text}` is not {takes}")))
+    }
+
+    pub(super) fn whole(&self, range: RangeInclusive<u64>) -> Parsed<u64> {
+        let takes = format!("a whole number from {} to {}", range.start(), range.end());
+        self.parsed(&takes, |text| {
+            text.replace('_', "").parse().ok().filter(|it| range.contains(it))
+        })
+    }
+
+    pub(super) fn number(&self, most: f64) -> Parsed<f64> {
+        let takes = format!("a number from 0 to {most}");
+        self.parsed(&takes, |text| {
+            text.replace('_', "").parse().ok().filter(|it| (0.0..=most).contains(it))
+        })
+    }
+
+    pub(super) fn time(&self) -> Parsed<Duration> {
+        self.parsed("a time such as 250ms, 30s or 1h15m", parse_time)
+    }
+
+    pub(super) fn size(&self) -> Parsed<u64> {
+        self.parsed("a size such as 512, 1KiB or 2MB", parse_size)
+    }
+
+    pub(super) fn truth(&self) -> Parsed<bool> {
+        self.parsed("true or false", |text| text.to_lowercase().parse().ok())
+    }
+
+    pub(super) fn choice<T: Copy>(&self, what: &str, all: &[(&str, T)]) -> Parsed<T> {
+        let text = self.text()?;
+        let found = all.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
+        found
+            .map(|(_, value)| *value)
+            .ok_or_else(|| self.wrong(unknown(what, &text, all.iter().map(|it| it.0))))
+    }
+
+    /// Nested keys are joined by dots, since TOML reads `linger.ms` as a table.
+    pub(super) fn pairs(&self) -> Parsed<BTreeMap<String, String>> {
+        let mut all = BTreeMap::new();
+        for (key, node) in self.entries()? {
+            if node.value.is_object() {
+                all.extend(
+                    node.pairs()?.into_iter().map(|(rest, value)| (format!("{key}.{rest}"), value)),
+                );
+            } else {
+                all.insert(key.to_owned(), node.text()?);
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,366 @@
+//! A run from its setup to its results.
+
+use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::{Admin, Client, ClientError, ClientOptions, OffsetSpec, Settings};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, timeout};
+
+use crate::action::Shared;
+use crate::check::{Verdict, read_back};
+use crate::dispatch::{Progress, Running};
+use crate::error::LoadError;
+use crate::figures::{Figures, Sample};
+use crate::metric::Metric;
+use crate::output::{Output, Outputs};
+use crate::plan::{Action, Plan, Scenario};
+use crate::segment::Segment;
+use crate::summary::{Ending, Summary};
+use crate::units::{millis, time};
+use crate::{faults, topics};
+
+/// What a run needs beside its plan.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// How the cluster is reached; the plan's keys for clients come on top.
+    pub client: ClientOptions,
+    /// Where results go.
+    pub outputs: Vec<Output>,
+    /// This machine's part.
+    pub segment: Segment,
+    /// The address at which `ottla dev --nodes N` takes orders.
+    pub faults: Option<String>,
+    /// Whether outputs also get metrics under the names of xk6-kafka.
+    pub xk6_names: bool,
+}
+
+/// What a person may want to see meanwhile.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Event<'a> {
+    /// Several times a second: the time since the start, and each scenario.
+    Running(Duration, &'a [Progress]),
+    /// Records that were read back, and that were sent.
+    Checking(u64, u64),
+    /// Something is not as planned.
+    Warning(&'a str),
+}
+
+struct Run<'a> {
+    options: RunOptions,
+    admin: Admin,
+    outputs: Outputs,
+    /// Topics that the setup has made.
+    created: Vec<String>,
+    scenarios: Vec<Arc<Running>>,
+    /// Since the last point of the plots.
+    period: Figures,
+    summary: Summary,
+    told_warnings: usize,
+    tell: &'a mut dyn FnMut(Event<'_>),
+}
+
+impl RunOptions {
+    /// The whole load, without outputs.
+    pub fn new(client: ClientOptions) -> Self {
+        Self {
+            client,
+            outputs: Vec::new(),
+            segment: Segment::default(),
+            faults: None,
+            xk6_names: false,
+        }
+    }
+}
+
+/// Carries a plan out. When `interrupt` ends, the load ends early, and is still checked and reported.
+///
+/// # Errors
+/// When the load cannot begin. What goes wrong later is in the summary.
+pub async fn run(
+    plan: Plan,
+    options: RunOptions,
+    interrupt: impl Future<Output = ()>,
+    mut tell: impl FnMut(Event<'_>),
+) -> Result<Summary, LoadError> {
+    if !plan.faults.is_empty() && options.faults.is_none() && options.segment.is_first() {
+        return Err(LoadError::Invalid(
+            "faults need --faults with the address that `ottla dev --nodes 3` prints".to_owned(),
+        ));
+    }
+    let limit = plan.setup_timeout;
+    let mut run = Run {
+        admin: Admin::new(Client::new(settings(&options, &plan.client)?.client)),
+        outputs: Outputs::open(&options, &plan).await.map_err(LoadError::Invalid)?,
+        summary: Summary::new(plan, &options.client.bootstrap),
+        options,
+        created: Vec::new(),
+        scenarios: Vec::new(),
+        period: Figures::default(),
+        told_warnings: 0,
+        tell: &mut tell,
+    };
+    let mut interrupt = pin!(interrupt);
+    let prepared = tokio::select! {
+        prepared = timeout(limit, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(time(millis(limit))))),
+        () = &mut interrupt => Err(LoadError::Interrupted),
+    };
+    if let Ok(shared) = &prepared {
+        run.load(shared, interrupt).await;
+        run.check(shared).await;
+    }
+    run.scenarios.iter().for_each(|scenario| drop(scenario.dismiss()));
+    run.tear_down().await;
+    if prepared.is_ok() {
+        run.outputs.finish(&mut run.summary).await;
+    }
+    run.warn();
+    prepared.map(|_| run.summary)
+}
+
+fn settings(options: &RunOptions, keys: &BTreeMap<String, String>) -> Result<Settings, LoadError> {
+    Settings::new(options.client.clone(), keys)
+        .map_err(|error| LoadError::Invalid(error.to_string()))
+}
+
+/// With the defaults that suit a load.
+fn settings_of(options: &RunOptions, scenario: &Scenario) -> Result<Settings, LoadError> {
+    let mut all = settings(options, &scenario.client)?;
+    let is_unset = |key| !scenario.client.contains_key(key);
+    if is_unset("auto.offset.reset")
+        && (matches!(scenario.action, Action::Consume) || scenario.source().is_some())
+    {
+        all.consumer.reset = Some(OffsetSpec::Earliest);
+    }
+    all.consumer.read_committed |= is_unset("isolation.level");
+    if scenario.source().is_some() {
+        all.group.commit_interval = None;
+    }
+    Ok(all)
+}
+
+impl Run<'_> {
+    async fn set_up(&mut self) -> Result<Arc<Shared>, LoadError> {
+        let Summary { plan, warnings, .. } = &mut self.summary;
+        let cluster = self.admin.client().metadata(Some(&[]), false).await?.cluster_id;
+        if let Some(address) = self.options.faults.as_ref().filter(|_| !plan.faults.is_empty()) {
+            faults::verify(&plan.faults, address, cluster.as_deref())
+                .await
+                .map_err(LoadError::Invalid)?;
+        }
+        topics::create(&self.admin, plan, &mut self.created, warnings).await?;
+        let id = ottla_console::random_uuid()
+            .map_err(|error| ClientError::Invalid(error.to_string()))?;
+        let shared = Arc::new(Shared {
+            run: u128::from_be_bytes(id.bytes()) as u32,
+            clock: Arc::default(),
+            segment: self.options.segment,
+            starts: topics::ends(&self.admin, plan).await?,
+            journal: Default::default(),
+        });
+        for (number, scenario) in plan.scenarios.iter().enumerate() {
+            let settings = settings_of(&self.options, scenario)?;
+            let running = Running::new(
+                number,
+                scenario.clone(),
+                settings,
+                Arc::clone(&shared),
+                self.outputs.wants_samples(),
+            );
+            self.scenarios.push(Arc::clone(&running));
+            running.prepare().await?;
+        }
+        Ok(shared)
+    }
+
+    async fn load(&mut self, shared: &Shared, mut interrupt: Pin<&mut impl Future<Output = ()>>) {
+        shared.clock.start();
+        self.summary.started = shared.clock.wall(Duration::ZERO);
+        self.outputs.start(&self.scenarios, self.summary.started);
+        let mut running: JoinSet<_> =
+            self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
+        let ended = watch::Sender::new(false);
+        let address = self.options.faults.as_ref().filter(|_| shared.segment.is_first());
+        let inflict = |fault: &faults::Fault| {
+            Some(fault.clone().inflict(
+                address?.clone(),
+                Arc::clone(&shared.clock),
+                ended.subscribe(),
+            ))
+        };
+        let faults: JoinSet<_> = self.summary.plan.faults.iter().filter_map(inflict).collect();
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut end = Duration::ZERO;
+        while !running.is_empty() {
+            tokio::select! {
+                Some(over) = running.join_next() => end = end.max(over.unwrap_or_else(|_| shared.clock.now())),
+                _ = ticks.tick() => self.tick(shared.clock.now()),
+                () = &mut interrupt, if self.summary.cut_short.is_none() => self.stop(Ending::Interrupted),
+            }
+        }
+        self.scenarios.iter().for_each(|scenario| scenario.gauge());
+        self.collect(end);
+        // A last short moment would show as a dip in every rate.
+        if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
+            self.summary.timeline.push(self.period.condense());
+        }
+        self.show(end);
+        ended.send_replace(true);
+        for fault in faults.join_all().await {
+            match fault {
+                Ok(Some(fault)) => self.summary.faults.push(fault),
+                Ok(None) => self
+                    .summary
+                    .warnings
+                    .push("the load has ended before the time of a fault".to_owned()),
+                Err(why) => self.summary.fail(Ending::Failed, why),
+            }
+        }
+    }
+
+    fn tick(&mut self, now: Duration) {
+        let Summary { plan, figures, timeline, .. } = &self.summary;
+        let warmup_ends = figures.from < plan.warmup && plan.warmup <= now;
+        let is_new_second = figures.to.as_secs() < now.as_secs();
+        // Plots of long runs get coarser, so that a week has about 5,000 points.
+        let period = 1 << (timeline.len() / 500);
+        if is_new_second || warmup_ends {
+            self.scenarios.iter().for_each(|scenario| scenario.gauge());
+            self.collect(now);
+            if self.period.from.as_secs() + period <= now.as_secs() {
+                self.summary
+                    .timeline
+                    .push(std::mem::replace(&mut self.period, Figures::starting(now)).condense());
+            }
+            self.outputs.publish(&self.summary);
+            let Summary { plan, figures, .. } = &mut self.summary;
+            if warmup_ends {
+                *figures = Figures::starting(now);
+            } else if let Some(crossed) =
+                plan.thresholds.iter().find(|it| plan.warmup <= now && it.aborts(figures))
+            {
+                let why = format!(
+                    "the run ends early, since a threshold of {} with abortOnFail is crossed",
+                    crossed.name
+                );
+                self.summary.warnings.extend(self.summary.cut_short.is_none().then_some(why));
+                self.stop(Ending::Crossed);
+            }
+        }
+        self.show(now);
+    }
+
+    fn stop(&mut self, why: Ending) {
+        self.summary.cut_short.get_or_insert(why);
+        self.scenarios.iter().for_each(|scenario| scenario.stop());
+    }
+
+    fn collect(&mut self, now: Duration) {
+        for scenario in &self.scenarios {
+            let values = std::mem::take(&mut scenario.meter.lock().values);
+            for figures in [&mut self.summary.figures, &mut self.period] {
+                figures.append(scenario.number, &values);
+            }
+        }
+        self.summary.figures.reach(now);
+        self.period.reach(now);
+    }
+
+    fn show(&mut self, now: Duration) {
+        self.warn();
+        self.summary.scenarios = self.scenarios.iter().map(|it| it.progress()).collect();
+        (self.tell)(Event::Running(now, &self.summary.scenarios));
+    }
+
+    /// Tells new warnings, and the first error of each kind.
+    fn warn(&mut self) {
+        for scenario in &self.scenarios {
+            for text in scenario.meter.lock().errors.values_mut().filter(|text| !text.is_empty()) {
+                self.summary.warnings.push(format!(
+                    "scenario {}: {}",
+                    scenario.scenario.name,
+                    std::mem::take(text)
+                ));
+            }
+        }
+        self.summary.warnings.extend(self.outputs.warnings());
+        self.summary
+            .warnings
+            .iter()
+            .skip(self.told_warnings)
+            .for_each(|text| (self.tell)(Event::Warning(text)));
+        self.told_warnings = self.summary.warnings.len();
+    }
+
+    async fn check(&mut self, shared: &Shared) {
+        let (plan, end) = (&self.summary.plan, self.summary.figures.to);
+        let mut progress = |read, sent| (self.tell)(Event::Checking(read, sent));
+        if plan.scenarios.iter().any(|it| !it.checks().is_empty()) {
+            progress(0, 0);
+        }
+        let Verdict { counts, examples, warnings } =
+            read_back(&self.admin, shared, &plan.scenarios, plan.teardown_timeout, &mut progress)
+                .await;
+        for ((scenario, check), (checked, failed)) in
+            counts.into_iter().filter(|(_, counts)| 0 < counts.0)
+        {
+            let Some(mut meter) = self.scenarios.get(scenario).map(|it| it.meter.lock()) else {
+                continue;
+            };
+            let key = (Metric::Checks, Some(check.name()));
+            meter.add_unsampled(key, 1.0, checked.saturating_sub(failed));
+            meter.add_unsampled(key, 0.0, failed);
+            meter.sample(Sample { key, time: end, value: f64::from(failed == 0), times: 1 });
+        }
+        self.summary.examples = examples;
+        self.summary.warnings.extend(warnings);
+        self.collect(end);
+        let idle = self.summary.plan.scenarios.iter().any(Scenario::writes)
+            && self.summary.figures.of(Metric::Sent).count == 0;
+        if idle && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted) {
+            self.summary.fail(
+                Ending::Failed,
+                "the cluster has not acknowledged a single record".to_owned(),
+            );
+        }
+    }
+
+    async fn tear_down(&mut self) {
+        if !self.summary.plan.deletes_topics || self.created.is_empty() {
+            return;
+        }
+        if !self.options.segment.is_whole() {
+            return self
+                .summary
+                .warnings
+                .push("the topics are kept, since other segments may still use them".to_owned());
+        }
+        if !self.summary.examples.is_empty() {
+            return self
+                .summary
+                .warnings
+                .push("the topics are kept, since they show why checks have failed".to_owned());
+        }
+        match timeout(
+            self.summary.plan.teardown_timeout,
+            topics::delete(&self.admin, &self.created),
+        )
+        .await
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.summary.fail(Ending::Failed, format!("teardown: {error}")),
+            Err(_) => self.summary.fail(
+                Ending::TeardownTimeout,
+                "the topics were not deleted within `teardownTimeout`".to_owned(),
+            ),
+        }
+    }
+}
+
+const TICK: Duration = Duration::from_millis(200);

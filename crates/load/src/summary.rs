@@ -1,0 +1,346 @@
+//! The results of a run, and k6's two forms of them: the text at its end, and the JSON of `--summary-export`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_client::HostPort;
+use serde_json::{Map, Value, json};
+
+use crate::check::Check;
+use crate::dispatch::Progress;
+use crate::faults::Fault;
+use crate::figures::{Figures, Period};
+use crate::metric::{Kind, Metric};
+use crate::plan::Plan;
+use crate::trend::{Stat, Values};
+use crate::units::{number, percent, size, time};
+
+/// How a run has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// All thresholds hold.
+    Passed,
+    /// A threshold is crossed.
+    Crossed,
+    /// The caller has ended it.
+    Interrupted,
+    /// Its topics were not deleted in time.
+    TeardownTimeout,
+    /// A fault, an output or the teardown has failed, or no record was acknowledged; a warning has said which.
+    Failed,
+}
+
+/// The results of a run.
+pub struct Summary {
+    pub(crate) plan: Plan,
+    pub(crate) brokers: String,
+    /// Since 1970.
+    pub(crate) started: Duration,
+    pub(crate) figures: Figures,
+    pub(crate) timeline: Vec<Period>,
+    pub(crate) scenarios: Vec<Progress>,
+    /// As they have happened.
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) examples: BTreeMap<Check, Vec<String>>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) cut_short: Option<Ending>,
+    failure: Option<Ending>,
+}
+
+/// A metric, or a part of it.
+pub(crate) struct Row {
+    pub(crate) metric: Metric,
+    pub(crate) name: String,
+    pub(crate) values: Values,
+}
+
+/// One condition of a threshold.
+pub(crate) struct Judged<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) condition: &'a str,
+    pub(crate) found: String,
+    pub(crate) holds: bool,
+}
+
+impl Summary {
+    pub(crate) fn new(mut plan: Plan, brokers: &[HostPort]) -> Self {
+        Self {
+            warnings: std::mem::take(&mut plan.warnings),
+            plan,
+            brokers: brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            started: Duration::ZERO,
+            figures: Figures::default(),
+            timeline: Vec::new(),
+            scenarios: Vec::new(),
+            faults: Vec::new(),
+            examples: BTreeMap::new(),
+            cut_short: None,
+            failure: None,
+        }
+    }
+
+    pub(crate) fn fail(&mut self, how: Ending, why: String) {
+        self.failure.get_or_insert(how);
+        self.warnings.push(why);
+    }
+
+    /// How the run has ended.
+    pub fn ending(&self) -> Ending {
+        let crossed = (!self.crossed().is_empty()).then_some(Ending::Crossed);
+        self.cut_short.or(crossed).or(self.failure).unwrap_or(Ending::Passed)
+    }
+
+    /// The metrics whose thresholds are crossed.
+    pub fn crossed(&self) -> BTreeSet<&str> {
+        self.thresholds().iter().filter(|it| !it.holds).map(|it| it.name).collect()
+    }
+
+    pub(crate) fn thresholds(&self) -> Vec<Judged<'_>> {
+        let all = self
+            .plan
+            .thresholds
+            .iter()
+            .flat_map(|it| it.evaluate(&self.figures).map(move |found| (it, found)));
+        let judged = all.map(|(threshold, (condition, value))| Judged {
+            name: &threshold.name,
+            condition: &condition.text,
+            found: value.map_or_else(
+                || "no values".to_owned(),
+                |it| {
+                    format!(
+                        "{}={}",
+                        condition.stat,
+                        shown(threshold.metric.kind(), condition.stat, it)
+                    )
+                },
+            ),
+            holds: condition.holds(value),
+        });
+        judged.collect()
+    }
+
+    /// Each check that was made, with how often it has passed and failed.
+    pub(crate) fn checks(&self) -> impl Iterator<Item = (Check, u64, u64)> {
+        let values = Check::ALL.map(|check| {
+            (check, self.figures.select(Metric::Checks, |_, own| own == Some(check.name())))
+        });
+        values
+            .into_iter()
+            .filter(|(_, it)| 0 < it.count)
+            .map(|(check, it)| (check, it.sum as u64, it.count - it.sum as u64))
+    }
+
+    /// The metrics that have values or thresholds, each followed by its parts.
+    pub(crate) fn rows(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for metric in Metric::ALL.iter().copied() {
+            let thresholds = self.plan.thresholds.iter().filter(|it| it.metric == metric);
+            let mut parts: BTreeMap<_, _> =
+                thresholds.map(|it| (it.name.clone(), it.values(&self.figures))).collect();
+            for code in self
+                .figures
+                .series
+                .keys()
+                .filter(|(key, _)| metric == Metric::Errors && key.0 == metric)
+                .filter_map(|(key, _)| key.1)
+            {
+                parts.insert(
+                    format!("{}{{code:{code}}}", metric.name()),
+                    self.figures.select(metric, |_, own| own == Some(code)),
+                );
+            }
+            let whole = self.figures.of(metric);
+            if 0 < whole.count || !parts.is_empty() {
+                parts.insert(metric.name().to_owned(), whole);
+            }
+            rows.extend(parts.into_iter().map(|(name, values)| Row { metric, name, values }));
+        }
+        rows
+    }
+
+    pub(crate) fn cell(&self, values: &Values, stat: Stat) -> String {
+        values
+            .stat(stat, self.figures.seconds())
+            .map_or_else(|| "-".to_owned(), |it| shown(values.kind, stat, it))
+    }
+
+    pub(crate) fn cells(&self, values: &Values) -> Vec<String> {
+        let named = |stat: &Stat| format!("{stat}={}", self.cell(values, *stat));
+        match values.kind {
+            Kind::Trend => self.plan.trend_stats.iter().map(named).collect(),
+            Kind::Rate => vec![
+                self.cell(values, Stat::Rate),
+                format!("{} out of {}", values.sum, values.count),
+            ],
+            Kind::Gauge => vec![
+                self.cell(values, Stat::Value),
+                format!("{} {}", named(&Stat::Min), named(&Stat::Max)),
+            ],
+            Kind::Counter | Kind::Data => {
+                vec![self.cell(values, Stat::Count), self.cell(values, Stat::Rate)]
+            }
+        }
+    }
+
+    /// As k6 prints it at the end; `color` paints the marks.
+    pub fn text(&self, color: bool) -> String {
+        let mark = |holds| match (holds, color) {
+            (true, false) => "✓",
+            (false, false) => "✗",
+            (true, true) => "\x1b[32m✓\x1b[0m",
+            (false, true) => "\x1b[31m✗\x1b[0m",
+        };
+        let thresholds = self.thresholds();
+        let mut text =
+            String::from(if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" });
+        for same in thresholds.chunk_by(|one, next| one.name == next.name) {
+            text.extend(same.first().map(|it| format!("\n    {}\n", it.name)));
+            text.extend(
+                same.iter()
+                    .map(|it| format!("    {} '{}' {}\n", mark(it.holds), it.condition, it.found)),
+            );
+        }
+        text += "\n  █ TOTAL RESULTS\n";
+        let checks = self.figures.of(Metric::Checks);
+        if 0 < checks.count {
+            let (all, passed) = (checks.count as f64, checks.sum);
+            text += &format!("\n    checks_total.......: {all}\n");
+            text += &format!(
+                "    checks_succeeded...: {:<7} {passed} out of {all}\n",
+                percent(passed / all)
+            );
+            text += &format!(
+                "    checks_failed......: {:<7} {} out of {all}\n\n",
+                percent(1.0 - passed / all),
+                all - passed
+            );
+        }
+        for (check, passed, failed) in self.checks() {
+            text += &format!("    {} {}\n", mark(failed == 0), check.name());
+            if 0 < failed {
+                text += &format!(
+                    "      ↳  {}% — ✓ {passed} / ✗ {failed}\n",
+                    passed * 100 / (passed + failed)
+                );
+            }
+            text.extend(
+                self.examples
+                    .get(&check)
+                    .into_iter()
+                    .flatten()
+                    .map(|it| format!("         {it}\n")),
+            );
+        }
+        text + &self.metrics_text()
+    }
+
+    fn metrics_text(&self) -> String {
+        let label = |row: &Row| {
+            row.name.split_once('{').map_or_else(
+                || row.name.clone(),
+                |(_, tags)| format!("  {{ {} }}", tags.trim_end_matches('}')),
+            )
+        };
+        let rows = self.rows();
+        let rows: Vec<_> = rows
+            .iter()
+            .filter(|row| row.metric != Metric::Checks)
+            .map(|row| (row.metric, label(row), self.cells(&row.values)))
+            .collect();
+        let dots =
+            rows.iter().map(|(_, label, _)| label.chars().count() + 3).max().unwrap_or_default();
+        let (mut text, mut last) = (String::new(), "");
+        for (metric, label, cells) in &rows {
+            let section = match metric.kind() {
+                Kind::Data => "NETWORK",
+                _ if metric.name().starts_with("kafka") => "KAFKA",
+                _ => "EXECUTION",
+            };
+            if std::mem::replace(&mut last, section) != section {
+                text += &format!("\n    {section}\n");
+            }
+            let alike = || {
+                rows.iter().filter(|(other, ..)| {
+                    (other.kind() == Kind::Trend) == (metric.kind() == Kind::Trend)
+                })
+            };
+            let width = |at: usize| {
+                alike()
+                    .filter_map(|(.., cells)| Some(cells.get(at)?.chars().count()))
+                    .max()
+                    .unwrap_or_default()
+            };
+            let cells: String = cells
+                .iter()
+                .enumerate()
+                .map(|(at, cell)| format!(" {cell:<0$}", width(at)))
+                .collect();
+            text += &format!("    {label:.<dots$}:{}\n", cells.trim_end());
+        }
+        text
+    }
+
+    /// As k6's `--summary-export`, in which a threshold is true if it is crossed.
+    pub fn json(&self) -> Value {
+        let thresholds = self.thresholds();
+        let metric = |Row { name, values, .. }: Row| {
+            let stats = Stat::of(values.kind)
+                .iter()
+                .chain(self.plan.trend_stats.iter().filter(|_| values.kind == Kind::Trend));
+            let mut fields: Map<_, _> = stats
+                .map(|it| {
+                    (
+                        it.to_string(),
+                        plain(values.stat(*it, self.figures.seconds()).unwrap_or_default()),
+                    )
+                })
+                .collect();
+            if let Some(rate) = (values.kind == Kind::Rate).then(|| fields.remove("rate")).flatten()
+            {
+                let all = [
+                    ("passes", plain(values.sum)),
+                    ("fails", plain(values.count as f64 - values.sum)),
+                    ("value", rate),
+                ];
+                fields.extend(all.map(|(field, value)| (field.to_owned(), value)));
+            }
+            let own: Map<_, _> = thresholds
+                .iter()
+                .filter(|it| it.name == name)
+                .map(|it| (it.condition.to_owned(), json!(!it.holds)))
+                .collect();
+            fields.extend((!own.is_empty()).then(|| ("thresholds".to_owned(), own.into())));
+            (name, Value::from(fields))
+        };
+        let check = |(check, passes, fails): (Check, u64, u64)| {
+            let (name, examples) =
+                (check.name(), self.examples.get(&check).cloned().unwrap_or_default());
+            (
+                name,
+                json!({"name": name, "path": format!("::{name}"), "passes": passes, "fails": fails, "examples": examples}),
+            )
+        };
+        json!({
+            "root_group": {"name": "", "path": "", "groups": {}, "checks": self.checks().map(check).collect::<Value>()},
+            "metrics": self.rows().into_iter().map(metric).collect::<Value>(),
+            "state": {"testRunDurationMs": self.figures.seconds() * 1e3},
+            "warnings": self.warnings,
+        })
+    }
+}
+
+/// A whole number has no fraction, as in JavaScript.
+fn plain(value: f64) -> Value {
+    if value.fract() == 0.0 { json!(value as u64) } else { json!(value) }
+}
+
+fn shown(kind: Kind, stat: Stat, value: f64) -> String {
+    let a_second = if stat == Stat::Rate { "/s" } else { "" };
+    match kind {
+        Kind::Trend => time(value),
+        Kind::Rate => percent(value),
+        Kind::Data => size(value) + a_second,
+        Kind::Counter | Kind::Gauge => number(value, 2) + a_second,
+    }
+}

@@ -1,0 +1,154 @@
+//! k6's thresholds: `kafka_e2e_latency{scenario:orders}` with `p(99)<200`.
+
+use std::cmp::Ordering::{self, Equal, Greater, Less};
+use std::time::Duration;
+
+use crate::check::Check;
+use crate::error::unknown;
+use crate::figures::{Figures, Tags};
+use crate::metric::{Kind, Metric};
+use crate::plan::Scenario;
+use crate::trend::{Stat, Values};
+use crate::units::{millis, parse_time};
+
+/// Some series of a metric, and the conditions for them.
+#[derive(Clone, Debug)]
+pub(crate) struct Threshold {
+    pub(crate) name: String,
+    pub(crate) metric: Metric,
+    pub(crate) tags: Tags,
+    pub(crate) conditions: Vec<Condition>,
+    scenarios: Vec<usize>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Condition {
+    pub(crate) text: String,
+    pub(crate) stat: Stat,
+    holds_if: &'static [Ordering],
+    limit: f64,
+    /// From when on crossing it ends the run.
+    pub(crate) aborts_from: Option<Duration>,
+}
+
+impl Threshold {
+    /// Fails if no scenario can ever give it a value.
+    pub(crate) fn new(name: &str, scenarios: &[Scenario]) -> Result<Self, String> {
+        let (word, tags) = name.split_once('{').unwrap_or((name, "}"));
+        let metric = Metric::ALL.iter().copied().find(|it| it.name() == word.trim());
+        let metric = metric
+            .ok_or_else(|| unknown("metric", word, Metric::ALL.iter().map(|it| it.name())))?;
+        let clean = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
+        let pair = |pair: &str| pair.split_once(':').map(|(tag, value)| (clean(tag), clean(value)));
+        let tags =
+            tags.strip_suffix('}').and_then(|all| all.split_terminator(',').map(pair).collect());
+        let tags: Tags = tags.ok_or("tags are written as {name:value,name:value}")?;
+        for (tag, value) in &tags {
+            let known: Vec<&str> = match metric.own_tag().filter(|own| own == tag) {
+                Some("check") => Check::ALL.map(Check::name).into(),
+                Some(_) => crate::action::error_codes().collect(),
+                None => {
+                    scenarios.iter().filter_map(|it| it.tags.get(tag)).map(String::as_str).collect()
+                }
+            };
+            if known.is_empty() {
+                let all = scenarios
+                    .iter()
+                    .flat_map(|it| it.tags.keys())
+                    .map(String::as_str)
+                    .chain(metric.own_tag());
+                return Err(unknown("tag", tag, all.collect::<std::collections::BTreeSet<_>>()));
+            }
+            if !known.contains(&value.as_str()) {
+                return Err(unknown(tag, value, known));
+            }
+        }
+        let fits = |scenario: &Scenario| {
+            let has = |(tag, value): (&String, &String)| match metric
+                .own_tag()
+                .filter(|own| own == tag)
+            {
+                Some("check") => scenario.checks().iter().any(|check| check.name() == value),
+                Some(_) => true,
+                None => scenario.tags.get(tag) == Some(value),
+            };
+            scenario.measures(metric) && tags.iter().all(has)
+        };
+        let scenarios: Vec<_> =
+            scenarios.iter().enumerate().filter(|(_, it)| fits(it)).map(|(at, _)| at).collect();
+        if scenarios.is_empty() {
+            return Err("no scenario measures this, so it cannot be evaluated".to_owned());
+        }
+        Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
+    }
+
+    pub(crate) fn values(&self, figures: &Figures) -> Values {
+        if self.tags.is_empty() {
+            return figures.of(self.metric);
+        }
+        let wanted = self.metric.own_tag().and_then(|tag| self.tags.get(tag)).map(String::as_str);
+        figures.select(self.metric, |scenario, own| {
+            self.scenarios.contains(&scenario) && (wanted.is_none() || wanted == own)
+        })
+    }
+
+    /// Each condition with the figure that it is about.
+    pub(crate) fn evaluate(
+        &self,
+        figures: &Figures,
+    ) -> impl Iterator<Item = (&Condition, Option<f64>)> {
+        let (values, seconds) = (self.values(figures), figures.seconds());
+        self.conditions
+            .iter()
+            .map(move |condition| (condition, values.stat(condition.stat, seconds)))
+    }
+
+    /// Whether the run must end now.
+    pub(crate) fn aborts(&self, figures: &Figures) -> bool {
+        let is_armed = |it: &Condition| it.aborts_from.is_some_and(|from| from <= figures.to);
+        self.conditions.iter().any(is_armed)
+            && self
+                .evaluate(figures)
+                .any(|(it, value)| is_armed(it) && value.is_some() && !it.holds(value))
+    }
+}
+
+impl Condition {
+    pub(crate) fn parse(text: &str, kind: Kind) -> Result<Self, String> {
+        const SIGNS: [(&str, &[Ordering]); 7] = [
+            ("<=", &[Less, Equal]),
+            (">=", &[Greater, Equal]),
+            ("===", &[Equal]),
+            ("==", &[Equal]),
+            ("!=", &[Less, Greater]),
+            ("<", &[Less]),
+            (">", &[Greater]),
+        ];
+        let found =
+            SIGNS.iter().find_map(|(sign, holds_if)| Some((text.split_once(sign)?, *holds_if)));
+        let ((stat, limit), holds_if) =
+            found.ok_or_else(|| format!("`{text}` is no comparison such as p(99)<200"))?;
+        let (stat, limit) = (stat.trim(), limit.trim());
+        let known: Vec<String> = Stat::of(kind).iter().map(Stat::to_string).collect();
+        let wrong = || {
+            unknown(
+                &format!("figure of a {}", kind.words().0),
+                stat,
+                known.iter().map(String::as_str),
+            )
+        };
+        let stat = Stat::parse(stat).filter(|stat| stat.fits(kind)).ok_or_else(wrong)?;
+        let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
+        let number =
+            number.or_else(|| parse_time(limit).filter(|_| kind == Kind::Trend).map(millis));
+        let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is no number"))?;
+        Ok(Self { text: text.to_owned(), stat, holds_if, limit, aborts_from: None })
+    }
+
+    /// Unlike in k6 it does not hold without a value: a cluster that delivers nothing has no good latency.
+    pub(crate) fn holds(&self, value: Option<f64>) -> bool {
+        value
+            .and_then(|value| value.partial_cmp(&self.limit))
+            .is_some_and(|order| self.holds_if.contains(&order))
+    }
+}

@@ -1,0 +1,79 @@
+//! The topics of a run: made before it, and removed after it if the file says so.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_client::{Admin, ClientError, OffsetSpec};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
+
+use crate::plan::Plan;
+
+pub(crate) type Offsets = BTreeMap<PartitionIndex, Offset>;
+
+/// Creates the missing topics of `setup`, and adds their names to `created`.
+pub(crate) async fn create(
+    admin: &Admin,
+    plan: &Plan,
+    created: &mut Vec<String>,
+    warnings: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    // One at a time, since a controller limits the partitions of a request.
+    for topic in &plan.topics {
+        match admin.create_topics(std::slice::from_ref(topic), false).await?.pop() {
+            Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => {
+                warnings.push(format!(
+                    "topic {} exists already; it is used as it is, and kept",
+                    topic.name
+                ));
+            }
+            Some(Err(refusal)) => return Err(refusal.into()),
+            _ => created.push(topic.name.clone()),
+        }
+    }
+    Ok(())
+}
+
+/// Where the topics of all scenarios end now. Waits until new ones have leaders, for as long as the caller lets it.
+pub(crate) async fn ends(
+    admin: &Admin,
+    plan: &Plan,
+) -> Result<BTreeMap<String, Offsets>, ClientError> {
+    let used: BTreeSet<_> =
+        plan.scenarios.iter().flat_map(|it| it.topics.iter().chain(it.source())).collect();
+    let own: BTreeSet<_> = plan.topics.iter().map(|topic| &topic.name).collect();
+    let mut all = BTreeMap::new();
+    for topic in used {
+        let found = loop {
+            match offsets(admin, topic, OffsetSpec::Latest).await {
+                Err(error) if error.is_retriable() && own.contains(topic) => {
+                    tokio::time::sleep(PAUSE).await
+                }
+                found => break found?,
+            }
+        };
+        all.insert(topic.clone(), found);
+    }
+    Ok(all)
+}
+
+pub(crate) async fn offsets(
+    admin: &Admin,
+    topic: &str,
+    spec: OffsetSpec,
+) -> Result<Offsets, ClientError> {
+    let known = admin.client().refreshed_topic(topic, false).await?;
+    let partitions: Vec<_> = known.partitions.iter().map(|one| one.index).collect();
+    let found = admin.list_offsets(topic, &partitions, spec).await?;
+    found.into_iter().map(|(index, at)| Ok((index, at?.offset.unwrap_or_default()))).collect()
+}
+
+pub(crate) async fn delete(admin: &Admin, topics: &[String]) -> Result<(), ClientError> {
+    for some in topics.chunks(100) {
+        let names: Vec<&str> = some.iter().map(String::as_str).collect();
+        admin.delete_topics(&names).await?.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+/// Between two attempts.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);

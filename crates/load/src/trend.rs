@@ -1,0 +1,143 @@
+//! The values of one series, added up in bounded memory.
+
+use std::fmt;
+
+use hdrhistogram::Histogram;
+
+use crate::metric::Kind;
+
+/// A figure of a series, with k6's names.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Stat {
+    Count,
+    Rate,
+    Value,
+    Avg,
+    Min,
+    Med,
+    Max,
+    Percentile(f64),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Values {
+    pub(crate) kind: Kind,
+    pub(crate) count: u64,
+    pub(crate) sum: f64,
+    last: f64,
+    min: f64,
+    max: f64,
+    /// Of a trend, with three significant digits.
+    micros: Option<Histogram<u64>>,
+}
+
+impl Stat {
+    const WORDS: [(&str, Self); 7] = [
+        ("count", Self::Count),
+        ("rate", Self::Rate),
+        ("value", Self::Value),
+        ("avg", Self::Avg),
+        ("min", Self::Min),
+        ("med", Self::Med),
+        ("max", Self::Max),
+    ];
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        if let Some((_, stat)) = Self::WORDS.iter().find(|(word, _)| *word == text) {
+            return Some(*stat);
+        }
+        let percent = text.strip_prefix("p(")?.strip_suffix(')')?.trim().parse().ok()?;
+        (0.0..=100.0).contains(&percent).then_some(Self::Percentile(percent))
+    }
+
+    /// The figures of a kind; a trend has every other percentile too.
+    pub(crate) const fn of(kind: Kind) -> &'static [Self] {
+        use Stat::Percentile;
+        match kind {
+            Kind::Counter | Kind::Data => &[Self::Count, Self::Rate],
+            Kind::Gauge => &[Self::Value, Self::Min, Self::Max],
+            Kind::Rate => &[Self::Rate],
+            Kind::Trend => &[
+                Self::Avg,
+                Self::Min,
+                Self::Med,
+                Self::Max,
+                Percentile(90.0),
+                Percentile(95.0),
+                Percentile(99.0),
+                Percentile(99.9),
+                Percentile(99.99),
+            ],
+        }
+    }
+
+    pub(crate) fn fits(self, kind: Kind) -> bool {
+        Self::of(kind).contains(&self) || matches!((self, kind), (Self::Percentile(_), Kind::Trend))
+    }
+}
+
+impl fmt::Display for Stat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Percentile(percent) => write!(f, "p({percent})"),
+            _ => f.pad(
+                Self::WORDS.iter().find(|(_, stat)| stat == self).map_or("", |(word, _)| word),
+            ),
+        }
+    }
+}
+
+impl Values {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let micros = (kind == Kind::Trend)
+            .then(|| Histogram::new(3).expect("up to five digits are supported"));
+        Self { kind, count: 0, sum: 0.0, last: 0.0, min: f64::INFINITY, max: 0.0, micros }
+    }
+
+    pub(crate) fn add(&mut self, value: f64, times: u64) {
+        self.count += times;
+        self.sum += value * times as f64;
+        (self.last, self.min, self.max) = (value, self.min.min(value), self.max.max(value));
+        if let Some(micros) = &mut self.micros {
+            // It grows by itself, so no time is out of its range.
+            let _ = micros.record_n((value * 1e3 + 0.5) as u64, times);
+        }
+    }
+
+    /// Adds later values of the same series.
+    pub(crate) fn append(&mut self, later: &Self) {
+        self.count += later.count;
+        self.sum += later.sum;
+        (self.last, self.min, self.max) =
+            (later.last, self.min.min(later.min), self.max.max(later.max));
+        if let Some((own, later)) = self.micros.as_mut().zip(later.micros.as_ref()) {
+            let _ = own.add(later);
+        }
+    }
+
+    /// Adds another series of the same time. The values of gauges add up; their extremes are those of a single series.
+    pub(crate) fn join(&mut self, other: &Self) {
+        let last = self.last + other.last;
+        self.append(other);
+        self.last = last;
+    }
+
+    /// `None` without values, except for counters.
+    pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
+        let counts = matches!(self.kind, Kind::Counter | Kind::Data);
+        Some(match stat {
+            Stat::Count => self.sum,
+            Stat::Rate if counts => self.sum / seconds.max(1e-9),
+            _ if self.count == 0 => return None,
+            Stat::Rate | Stat::Avg => self.sum / self.count as f64,
+            Stat::Value => self.last,
+            Stat::Min => self.min,
+            Stat::Max => self.max,
+            Stat::Med => return self.stat(Stat::Percentile(50.0), seconds),
+            Stat::Percentile(percent) => {
+                (self.micros.as_ref()?.value_at_percentile(percent) as f64 / 1e3)
+                    .clamp(self.min, self.max)
+            }
+        })
+    }
+}
