@@ -1,11 +1,12 @@
 //! `cargo xtask bench`: measurements, one command each.
 //!
 //! Without an argument it runs the criterion benchmarks of single layers; `footprint` measures an idle node; `log`
-//! measures the segment log alone; `compare`, `tails`, `partitions`, `joins`, `cluster` and `transactions` compare
+//! measures the segment log alone; `floor`, `compare`, `tails`, `partitions`, `joins`, `cluster` and `transactions` compare
 //! Ottla with Apache Kafka; `overload` sends more than a node can take. Raw data goes to benches/runs.
 
 mod cluster;
 mod compare;
+mod floor;
 mod footprint;
 mod joins;
 mod load;
@@ -34,6 +35,8 @@ enum What {
     Footprint,
     /// Ottla beside Apache Kafka, interleaved, both durability modes.
     Compare(compare::Arguments),
+    /// The scenarios of benches/scenarios on Ottla, Apache Kafka and a program that only stores; makes docs/comparison.html.
+    Floor(floor::Arguments),
     /// Latency percentiles at a moderate load and memory of idle connections, beside Apache Kafka.
     Tails(tails::Arguments),
     /// Memory, open files and restart of a node with many idle partitions, beside Apache Kafka.
@@ -60,6 +63,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         )),
         Some(What::Footprint) => footprint::run(&workspace),
         Some(What::Compare(arguments)) => compare::run(&workspace, arguments),
+        Some(What::Floor(arguments)) => floor::run(&workspace, arguments),
         Some(What::Tails(arguments)) => tails::run(&workspace, arguments),
         Some(What::Partitions(arguments)) => partitions::run(&workspace, arguments),
         Some(What::Overload(arguments)) => overload::run(&workspace, arguments),

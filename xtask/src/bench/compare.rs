@@ -342,6 +342,7 @@ pub(crate) fn save(
     let raw = json!({
         "time": time,
         "commit": commit,
+        "command": std::env::args().skip(1).collect::<Vec<_>>().join(" "),
         "machine": {
             "processor": model,
             "cores": std::thread::available_parallelism().map_or(0, usize::from),

@@ -22,6 +22,12 @@ pub(super) struct Running(Child);
 impl Load {
     /// Builds the program.
     pub(super) fn build(workspace: &Workspace, client: &'static str) -> Result<Self> {
+        // `OTTLA_BIN` may name binaries that were built before.
+        let beside =
+            std::env::var_os("OTTLA_BIN").map(|ottla| PathBuf::from(ottla).with_file_name("load"));
+        if let Some(program) = beside.filter(|program| program.is_file()) {
+            return Ok(Self { program, client });
+        }
         let build = ["build", "--release", "--workspace", "--bin", "load"];
         process::run(&mut process::cargo(&workspace.root, &build))?;
         Ok(Self { program: workspace.target.join("release/load"), client })
@@ -32,7 +38,7 @@ impl Load {
         Self { program: self.program.clone(), client }
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    pub(super) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.arg(self.client).args(words);
         command

@@ -9,6 +9,7 @@
 mod client;
 mod cluster;
 mod copies;
+mod floor;
 mod joins;
 mod overload;
 mod tails;
@@ -22,10 +23,11 @@ fn main() -> Result<()> {
     match &words[..] {
         ["cluster", words @ ..] => cluster::run(words),
         ["copies", words @ ..] => copies::run(words),
+        ["floor", words @ ..] => floor::run(words),
         ["joins", words @ ..] => joins::run(words),
         ["overload", words @ ..] => overload::run(words),
         ["tails", words @ ..] => tails::run(words),
         ["transactions", words @ ..] => transactions::run(words),
-        _ => bail!("load cluster|copies|joins|overload|tails|transactions ..."),
+        _ => bail!("load cluster|copies|floor|joins|overload|tails|transactions ..."),
     }
 }

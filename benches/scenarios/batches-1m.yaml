@@ -1,0 +1,5 @@
+name: Batches of 1 MB
+setup: {topics: {bench: {partitions: 1}}}
+client: {batch.size: 1000000}
+scenarios:
+  load: {topic: bench, vus: 16, records: 32, iterations: 2000, maxDuration: 2s, value: {size: 16000, compressibility: 1}}

@@ -1,0 +1,5 @@
+name: 20 MB/s in batches of 16 KiB
+setup: {topics: {bench: {partitions: 1}}}
+client: {linger.ms: 0}
+scenarios:
+  load: {topic: bench, rate: 1250, records: 15, duration: 2s}

@@ -1,0 +1,266 @@
+//! The floor's answers: true ones about records, and to all else whatever lets the client go on.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use ottla_codec::{Message, Reader, RecordData, Writer};
+use ottla_protocol::*;
+use ottla_record::BatchHeader;
+use ottla_types::Uuid;
+use parking_lot::MutexGuard;
+
+use super::store::{Store, Stored, Topic};
+
+/// The requests that have arrived together. Those that write hold the topic's lock until their batches are written.
+pub(super) struct Turn<'a> {
+    pub(super) store: &'a Store,
+    /// Whether followers must get them too.
+    pub(super) changes: bool,
+    port: u16,
+    held: Option<MutexGuard<'a, Topic>>,
+    /// Each batch's new first offset, and the rest of it.
+    batches: Vec<([u8; 8], Bytes)>,
+}
+
+const TOPIC_ID: Uuid = Uuid::from_parts(7, 7);
+const OFFERED: [(ApiKey, i16); 13] = [
+    (ApiKey::ApiVersions, 4),
+    (ApiKey::Produce, 12),
+    (ApiKey::Fetch, 12),
+    (ApiKey::ListOffsets, 7),
+    (ApiKey::Metadata, 12),
+    (ApiKey::CreateTopics, 7),
+    (ApiKey::DeleteTopics, 5),
+    (ApiKey::InitProducerId, 4),
+    (ApiKey::EndTxn, 5),
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::ConsumerGroupHeartbeat, 1),
+    (ApiKey::OffsetFetch, 7),
+    (ApiKey::OffsetCommit, 9),
+];
+
+impl<'a> Turn<'a> {
+    pub(super) fn new(store: &'a Store, port: u16) -> Self {
+        Self { store, changes: false, port, held: None, batches: Vec::new() }
+    }
+
+    fn topic(&mut self) -> &mut MutexGuard<'a, Topic> {
+        self.held.get_or_insert_with(|| self.store.topic.lock())
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        from: &mut Reader,
+        to: &mut Writer,
+    ) -> Result<()> {
+        self.changes |= matches!(
+            api,
+            ApiKey::Produce | ApiKey::EndTxn | ApiKey::CreateTopics | ApiKey::DeleteTopics
+        );
+        match api {
+            ApiKey::Produce => self.produce(Message::decode(from, version)?)?.encode(version, to),
+            ApiKey::Fetch => self.fetch(&Message::decode(from, version)?).encode(version, to),
+            ApiKey::ListOffsets => {
+                self.offsets(Message::decode(from, version)?).encode(version, to)
+            }
+            ApiKey::Metadata => self.metadata(Message::decode(from, version)?).encode(version, to),
+            ApiKey::ApiVersions => versions().encode(version, to),
+            ApiKey::CreateTopics => {
+                let topic =
+                    CreateTopicsRequest::decode(from, version)?.topics.pop().context("no topic")?;
+                self.store.replace_topic(topic.num_partitions.unsigned_abs() as usize)?;
+                let topics = vec![create_topics_response::CreatableTopicResult {
+                    name: topic.name,
+                    ..Default::default()
+                }];
+                CreateTopicsResponse { topics, ..Default::default() }.encode(version, to)
+            }
+            ApiKey::DeleteTopics => {
+                self.store.replace_topic(0)?;
+                let name = DeleteTopicsRequest::decode(from, version)?.topic_names.pop();
+                let responses = vec![delete_topics_response::DeletableTopicResult {
+                    name,
+                    ..Default::default()
+                }];
+                DeleteTopicsResponse { responses, ..Default::default() }.encode(version, to)
+            }
+            ApiKey::EndTxn => {
+                let decision = from.rest();
+                self.topic().written += 8 + decision.len() as u64;
+                self.batches.push(([0; 8], decision));
+                EndTxnResponse::default().encode(version, to)
+            }
+            ApiKey::ConsumerGroupHeartbeat => {
+                let partitions = (0..).take(self.topic().partitions.len()).collect();
+                let topic_partitions = vec![consumer_group_heartbeat_response::TopicPartitions {
+                    topic_id: TOPIC_ID,
+                    partitions,
+                }];
+                let assignment =
+                    Some(consumer_group_heartbeat_response::Assignment { topic_partitions });
+                ConsumerGroupHeartbeatResponse {
+                    member_epoch: 1,
+                    heartbeat_interval_ms: 5000,
+                    assignment,
+                    ..Default::default()
+                }
+                .encode(version, to)
+            }
+            ApiKey::InitProducerId => {
+                InitProducerIdResponse { producer_id: 1, ..Default::default() }.encode(version, to)
+            }
+            ApiKey::FindCoordinator => FindCoordinatorResponse::default().encode(version, to),
+            ApiKey::OffsetFetch => OffsetFetchResponse::default().encode(version, to),
+            ApiKey::OffsetCommit => OffsetCommitResponse::default().encode(version, to),
+            _ => bail!("{} is not offered", api.name()),
+        }?;
+        Ok(())
+    }
+
+    /// Returns the end of its batches in the file, or 0 without any.
+    pub(super) fn write(&mut self) -> Result<u64> {
+        let Some(topic) = self.held.take().filter(|_| !self.batches.is_empty()) else {
+            return Ok(0);
+        };
+        let parts: Vec<&[u8]> =
+            self.batches.iter().flat_map(|(offset, rest)| [&offset[..], rest]).collect();
+        ottla_sys::write_all_at(
+            &topic.file,
+            &parts,
+            topic.written - parts.iter().map(|it| it.len() as u64).sum::<u64>(),
+        )?;
+        Ok(topic.written)
+    }
+
+    fn produce(&mut self, mut request: ProduceRequest) -> Result<ProduceResponse> {
+        let data = request.topic_data.pop().context("no topic")?;
+        let mut answer =
+            produce_response::TopicProduceResponse { name: data.name, ..Default::default() };
+        for produce_request::PartitionProduceData { index, records } in data.partition_data {
+            let batch = records.as_ref().and_then(RecordData::as_bytes).context("no batch")?;
+            let topic = &mut **self.topic();
+            let stored =
+                topic.partitions.get_mut(usize::try_from(index)?).context("no such partition")?;
+            let base_offset = stored.last().map_or(0, |last| last.next_offset);
+            let next_offset = base_offset + i64::from(BatchHeader::parse(batch)?.record_count);
+            stored.push(Stored { next_offset, position: topic.written, len: batch.len() });
+            topic.written += batch.len() as u64;
+            self.batches.push((base_offset.to_be_bytes(), batch.slice(8..)));
+            answer.partition_responses.push(produce_response::PartitionProduceResponse {
+                index,
+                base_offset,
+                ..Default::default()
+            });
+        }
+        Ok(ProduceResponse { responses: [answer].into(), ..Default::default() })
+    }
+
+    fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
+        let (grown, topic) = (&self.store.grown, self.topic());
+        let is_idle = |topic: &mut Topic| {
+            request
+                .topics
+                .iter()
+                .flat_map(|it| &it.partitions)
+                .all(|it| topic.end(it.partition) <= it.fetch_offset)
+        };
+        grown.wait_while_until(
+            topic,
+            is_idle,
+            Instant::now() + Duration::from_millis(request.max_wait_ms.unsigned_abs().into()),
+        );
+        let partition = |it: &fetch_request::FetchPartition| fetch_response::PartitionData {
+            partition_index: it.partition,
+            high_watermark: topic.end(it.partition),
+            records: Some(RecordData::Parts(
+                topic
+                    .read(
+                        it.partition,
+                        it.fetch_offset,
+                        it.partition_max_bytes.unsigned_abs() as usize,
+                    )
+                    .into(),
+            )),
+            ..Default::default()
+        };
+        let responses = request.topics.iter().map(|it| fetch_response::FetchableTopicResponse {
+            topic: it.topic.clone(),
+            partitions: it.partitions.iter().map(partition).collect(),
+            ..Default::default()
+        });
+        FetchResponse { responses: responses.collect(), ..Default::default() }
+    }
+
+    fn offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let topic = self.topic();
+        let partition = |it: &list_offsets_request::ListOffsetsPartition| {
+            list_offsets_response::ListOffsetsPartitionResponse {
+                partition_index: it.partition_index,
+                offset: if it.timestamp == -1 { topic.end(it.partition_index) } else { 0 },
+                ..Default::default()
+            }
+        };
+        let topics = request.topics.into_iter();
+        let topics = topics.map(|it| list_offsets_response::ListOffsetsTopicResponse {
+            partitions: it.partitions.iter().map(partition).collect(),
+            name: it.name,
+        });
+        ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+    }
+
+    fn metadata(&mut self, request: MetadataRequest) -> MetadataResponse {
+        let broker = metadata_response::MetadataResponseBroker {
+            host: "127.0.0.1".into(),
+            port: self.port.into(),
+            ..Default::default()
+        };
+        let count = self.topic().partitions.len();
+        let topics = request.topics.into_iter().flatten().map(|it| {
+            metadata_response::MetadataResponseTopic {
+                name: it.name,
+                topic_id: TOPIC_ID,
+                error_code: if count == 0 {
+                    ottla_types::ErrorCode::UnknownTopicOrPartition.code()
+                } else {
+                    0
+                },
+                partitions: (0..)
+                    .take(count)
+                    .map(|partition_index| metadata_response::MetadataResponsePartition {
+                        partition_index,
+                        ..Default::default()
+                    })
+                    .collect(),
+                ..Default::default()
+            }
+        });
+        MetadataResponse {
+            brokers: vec![broker],
+            controller_id: 0,
+            topics: topics.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn versions() -> ApiVersionsResponse {
+    let api_keys = OFFERED.map(|(api, max_version)| api_versions_response::ApiVersion {
+        api_key: api.key(),
+        min_version: 0,
+        max_version,
+    });
+    let transactions = api_versions_response::FinalizedFeatureKey {
+        name: "transaction.version".into(),
+        max_version_level: 2,
+        min_version_level: 2,
+    };
+    ApiVersionsResponse {
+        api_keys: api_keys.into(),
+        finalized_features: vec![transactions],
+        finalized_features_epoch: 0,
+        ..Default::default()
+    }
+}
