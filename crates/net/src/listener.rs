@@ -250,6 +250,10 @@ pub(crate) fn tune(stream: &TcpStream, options: &ListenerOptions) -> io::Result<
     socket.set_keepalive(true)?;
     match options.send_buffer {
         Some(bytes) => socket.set_send_buffer_size(bytes),
+        // The system's buffer grows to megabytes. A client that stops reading must not hold that much.
+        #[cfg(target_os = "linux")]
+        None => socket.set_tcp_notsent_lowat(128 << 10),
+        #[cfg(not(target_os = "linux"))]
         None => Ok(()),
     }
 }

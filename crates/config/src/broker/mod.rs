@@ -418,9 +418,11 @@ impl DirConfig {
 
 impl NetworkConfig {
     fn read(r: &mut Reader<'_>, texts: &Texts) -> Self {
+        // Kafka's default lets only a tenth of a large batch travel at a time.
+        let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
         Self {
-            send_buffer_bytes: r.bytes_or_unlimited("socket.send.buffer.bytes"),
-            receive_buffer_bytes: r.bytes_or_unlimited("socket.receive.buffer.bytes"),
+            send_buffer_bytes: buffer("socket.send.buffer.bytes"),
+            receive_buffer_bytes: buffer("socket.receive.buffer.bytes"),
             request_bytes_max: r.bytes("socket.request.max.bytes"),
             queued_bytes_max: r.bytes_or_unlimited("queued.max.request.bytes").filter(|n| 0 < *n),
             listen_backlog: r
