@@ -19,12 +19,24 @@ impl TxnShard {
         next: Option<Stage>,
         reply: Option<(Token, Response)>,
     ) {
+        self.change_through(id, None, next, reply);
+    }
+
+    /// As [`Self::change`], with a record of the state `passed` first, which never takes effect.
+    fn change_through(
+        &mut self,
+        id: &TransactionalId,
+        passed: Option<&Stage>,
+        next: Option<Stage>,
+        reply: Option<(Token, Response)>,
+    ) {
         let entry = self.ids.entry(id.clone()).or_default();
         assert!(!entry.changing, "one change at a time");
         entry.changing = true;
-        let record = records::write(id, next.as_ref(), self.config.version);
+        let stages = passed.map(Some).into_iter().chain([next.as_ref()]);
+        let records = stages.map(|stage| records::write(id, stage, self.config.version)).collect();
         let (change, target) = (Change { id: id.clone(), next }, self.config.append_bytes_target);
-        self.journal.push(Writer::Coordinator, vec![record], [change], reply, target);
+        self.journal.push(Writer::Coordinator, records, [change], reply, target);
     }
 
     /// Reports that the last append is in the log; `end` is the offset after its last record. Its
@@ -65,7 +77,7 @@ impl TxnShard {
                 }
                 // The partitions have their markers already, so this record must be written: retry
                 // without limit.
-                (Some(Stage::Ending(_)), Some(Stage::Idle(_))) => {
+                (Some(Stage::Ending(_)), Some(Stage::Idle(_) | Stage::Open(_))) => {
                     self.unfinished.insert(id.clone());
                     let at = now.mono.after(self.config.retry_backoff);
                     self.alarms.retry.get_or_insert(at);
@@ -144,12 +156,19 @@ impl TxnShard {
         }
     }
 
-    /// Writes the last record of a transaction, after all partitions have their marker.
+    /// Writes the last record of a transaction, after all partitions have their marker. If the next
+    /// transaction waits already, its first record shares the append, and so the sync.
     pub(super) fn complete(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
-        if let Some(Stage::Ending(ending)) = stage {
-            let done = Stage::Idle(ending.complete(now.wall));
-            self.change(id, Some(done), None);
-        }
+        let Some(Stage::Ending(ending)) = stage else { return };
+        let done = ending.complete(now.wall);
+        let Some((token, add)) =
+            self.waiting.take_first(id, (done.producer.id, done.producer.epoch))
+        else {
+            return self.change(id, Some(Stage::Idle(done)), None);
+        };
+        let next = Stage::Open(done.begin(add.partitions, add.version, now.wall));
+        let reply = (token, Response::AddPartitions(Ok(())));
+        self.change_through(id, Some(&Stage::Idle(done)), Some(next), Some(reply));
     }
 }

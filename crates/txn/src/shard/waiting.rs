@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ottla_types::MonoTime;
 
 use super::TxnShard;
-use crate::api::Request;
+use crate::api::{Credentials, Partitions, Request};
 use crate::names::{Now, Token, TransactionalId};
 
 /// Waiting requests, in order of arrival.
@@ -25,6 +25,19 @@ impl WaitingRequests {
     pub(super) fn push(&mut self, give_up_at: MonoTime, token: Token, request: Request) {
         let id = request.id().cloned().unwrap_or_default();
         self.0.entry(id).or_default().push((give_up_at, token, request));
+    }
+
+    /// The first request of a transactional id, if it is of this producer.
+    pub(super) fn take_first(
+        &mut self,
+        id: &TransactionalId,
+        producer: Credentials,
+    ) -> Option<(Token, Partitions)> {
+        let all = self.0.get_mut(id)?;
+        let (_, token, Request::AddPartitions(add)) = all.first()? else { return None };
+        let first = (add.producer == producer).then(|| (*token, add.clone()))?;
+        all.remove(0);
+        Some(first)
     }
 
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = (Token, Request)> + use<> {

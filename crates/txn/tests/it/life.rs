@@ -162,10 +162,37 @@ fn the_next_transaction_waits_for_the_end_of_the_last() {
     let busy = Response::AddPartitions(Err(TxnError::ConcurrentTransactions));
     assert_eq!(machine.answers.remove(&told), Some(busy));
     assert_eq!(machine.answers.len(), 0);
-    let markers = machine.markers[0].clone();
+    let (markers, before) = (machine.markers[0].clone(), machine.records.len());
+    machine.commits = false;
     machine.shard.marked(machine.now, &markers.id, markers.producer, &markers.partitions);
     machine.run();
+    assert_eq!(
+        (machine.records.len(), machine.answers.len()),
+        (before + 2, 0),
+        "one commit for both"
+    );
+    machine.shard.high_watermark(machine.now, machine.end());
+    machine.run();
     assert_eq!(machine.answers.remove(&waiting), Some(Response::AddPartitions(Ok(()))));
+}
+
+#[test]
+fn a_transaction_ends_although_the_append_that_it_shared_with_the_next_has_failed() {
+    let mut machine = Machine::new(TxnConfig::default());
+    let producer = machine.start();
+    machine.marks = false;
+    machine.ask(add(producer, &["a-0"], V2));
+    machine.ask(end(producer, Outcome::Commit, V2));
+    let waiting = machine.send(add(later(producer, 1), &["a-0"], V2));
+    let markers = machine.markers[0].clone();
+    machine.fails = Some(AppendFailure::Other);
+    machine.shard.marked(machine.now, &markers.id, markers.producer, &markers.partitions);
+    machine.run();
+    assert!(matches!(machine.answers.remove(&waiting), Some(Response::AddPartitions(Err(_)))));
+    machine.fails = None;
+    machine.pass(1_000);
+    let again = machine.ask(add(later(producer, 1), &["a-0"], V2));
+    assert_eq!(again, Response::AddPartitions(Ok(())));
 }
 
 #[test]
