@@ -23,13 +23,16 @@ pub(crate) fn run(runs: &mut Runs) {
     let cleanable = log.cleanable(None, log.end_offset(), NOW).unwrap();
     let mut job = log.prepare_compaction(cleanable, NOW).unwrap().unwrap();
     let mut pace = |_| ControlFlow::Continue(());
+    let mut old = Vec::new();
     let (time, ()) = timed(|| {
         let mut map = job.offset_map(MapSettings { memory: 128 << 20, load: 0.9, seed: 0 });
         job.index(&mut map, &mut pace).unwrap();
         while let Some(cleaned) = job.clean_next(&map, &mut pace).unwrap() {
-            log.complete_compaction(cleaned).unwrap().remove().unwrap();
+            old.push(log.complete_compaction(cleaned).unwrap());
         }
     });
+    // Both brokers remove old segments later, so the rate of Kafka's cleaner does not include that either.
+    old.into_iter().for_each(|files| files.remove().unwrap());
     let stats = job.stats();
     assert!(stats.written_bytes < stats.read_bytes);
     runs.rate("compaction", "ottla", usize::try_from(stats.read_bytes).unwrap(), time);

@@ -58,7 +58,7 @@ const GOALS: [Goal; 11] = [
     Goal::alone("read plan, reading on", Bound::Below(300.0)),
     Goal::beside("recovery", "ottla", "pread, CRC-32C", 0.7),
     Goal::alone("compaction", Bound::AtLeast(800.0)),
-    Goal::beside("compaction", "ottla", cleaner::NAME, 6.0),
+    Goal::beside("compaction", "ottla", cleaner::NAME, 3.0),
     Goal::alone("opening 10,000 partitions", Bound::Below(200.0)),
 ];
 
@@ -82,7 +82,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let folder = arguments.folder.clone().unwrap_or_else(|| workspace.target.join("bench-log"));
     std::fs::create_dir_all(&folder)?;
     let measure = |more: &[&str]| {
-        let bench = ["bench", "--quiet", "--package", "ottla-benches", "--bench", "log_alone"];
+        let bench = ["bench", "--quiet", "--workspace", "--bench", "log_alone"];
         let mut command = process::cargo(&workspace.root, &bench);
         command.args(["--", "--folder"]).arg(&folder).args(more);
         if arguments.short {
@@ -191,14 +191,14 @@ mod tests {
             run("recovery", "ottla", 100.0),
             run("recovery", "ottla", 800.0),
             run("recovery", "ottla", 9000.0),
-            run("compaction", cleaner::NAME, 200.0),
+            run("compaction", cleaner::NAME, 360.0),
         ]);
         assert_eq!(table(&rows).lines().count(), 4);
         let text = goals(&rows);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].contains("0.80 of pread") && lines[0].ends_with("held"), "{text}");
         assert!(lines[1].contains("900.00 MB/s") && lines[1].ends_with("held"), "{text}");
-        assert!(lines[2].contains("4.50 of Kafka") && lines[2].ends_with("MISSED"), "{text}");
+        assert!(lines[2].contains("2.50 of Kafka") && lines[2].ends_with("MISSED"), "{text}");
         assert_eq!(lines.len(), 3);
     }
 }

@@ -192,6 +192,9 @@ impl Filter {
             self.counts.invalid += 1;
             return false;
         };
+        if map.is_replaced(record.offset) {
+            return false;
+        }
         let newest = map.get(key).is_none_or(|newest| newest <= record.offset);
         let waits = delete_horizon(header).is_none_or(|horizon| rules.now.timestamp() < horizon);
         newest && (record.has_value || waits)

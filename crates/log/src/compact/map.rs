@@ -2,7 +2,7 @@
 //!
 //! A key is identified only by its 128-bit XXH3 hash, so two keys with equal hashes would be
 //! confused. The caller draws a random seed, so that clients cannot construct such keys. An entry
-//! takes 24 bytes. Entries are never removed.
+//! takes 24 bytes, and up to one more for the offsets that were replaced. Entries are never removed.
 
 use ottla_types::Offset;
 use twox_hash::XxHash3_128;
@@ -23,6 +23,10 @@ pub struct OffsetMap {
     keys_max: usize,
     keys: usize,
     entries: Vec<Entry>,
+    /// A bit for each of the offsets from `first` on, set if a later record has the same key. Most
+    /// records are removed, and these need no second lookup.
+    replaced: Vec<u64>,
+    first: Option<Offset>,
     latest: Option<Offset>,
 }
 
@@ -46,7 +50,9 @@ impl OffsetMap {
         let expected = usize::try_from(keys_expected).unwrap_or(usize::MAX);
         // A third of the entries stays free, so that lookups are short.
         let room = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
-        Self { seed, slots, keys_max, keys: 0, entries: vec![[0; 3]; room], latest: None }
+        let (entries, replaced) =
+            (vec![[0; 3]; room], vec![0; expected.div_ceil(64).min(room / 8)]);
+        Self { seed, slots, keys_max, keys: 0, entries, replaced, first: None, latest: None }
     }
 
     /// Whether it has room for at least one key; otherwise compaction makes no progress.
@@ -64,21 +70,41 @@ impl OffsetMap {
         self.latest
     }
 
-    /// Stores the offset of a key; returns false if the map is full.
-    pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
-        let hash = self.hash(key);
+    /// Stores the offsets of keys; returns how many, which is fewer if the map is full.
+    pub(crate) fn put_all(&mut self, keys: &[([u64; 2], Offset)]) -> usize {
+        // These loads do not depend on each other, so the processor waits for memory once for all.
+        let touched = keys.iter().filter_map(|(hash, _)| self.entries.get(self.start(*hash)));
+        std::hint::black_box(touched.fold(0, |all, entry| all | entry[0] | entry[2]));
+        keys.iter().take_while(|(hash, offset)| self.put(*hash, *offset)).count()
+    }
+
+    fn put(&mut self, hash: [u64; 2], offset: Offset) -> bool {
         // As in Kafka, a full map also refuses keys that it contains.
         if self.keys_max <= self.keys {
             return false;
         }
         let Some(at) = self.find(hash) else { return false };
         let [upper, lower] = hash;
-        let entry = &mut self.entries[at];
-        self.keys += usize::from(entry[2] == 0);
-        *entry = [upper, lower, offset.0 + 1];
+        let [.., old] = std::mem::replace(&mut self.entries[at], [upper, lower, offset.0 + 1]);
+        self.keys += usize::from(old == 0);
+        self.first.get_or_insert(offset);
+        let older = old.checked_sub(1).map(Offset).filter(|old| *old < offset);
+        if let Some((word, bit)) = older.and_then(|older| self.bit(older)) {
+            self.replaced[word] |= bit;
+        }
         assert!(self.keys <= self.keys_max, "the map is bounded");
         self.latest = Some(offset);
         true
+    }
+
+    /// Whether a later record is known to have the key of this one. If not, [`Self::get`] tells.
+    pub(crate) fn is_replaced(&self, offset: Offset) -> bool {
+        self.bit(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
+    }
+
+    fn bit(&self, offset: Offset) -> Option<(usize, u64)> {
+        let number = usize::try_from(offset.0.checked_sub(self.first?.0)?).ok()?;
+        (number / 64 < self.replaced.len()).then_some((number / 64, 1 << (number % 64)))
     }
 
     /// Newest offset of a key.
@@ -92,18 +118,21 @@ impl OffsetMap {
         self.latest = Some(offset);
     }
 
-    fn hash(&self, key: &[u8]) -> [u64; 2] {
+    pub(crate) fn hash(&self, key: &[u8]) -> [u64; 2] {
         let hash = XxHash3_128::oneshot_with_seed(self.seed, key);
         let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or_default();
         [half(hash >> 64), half(hash)]
     }
 
+    /// Maps a hash evenly to a first entry.
+    fn start(&self, [upper, _]: [u64; 2]) -> usize {
+        usize::try_from((u128::from(upper) * self.entries.len() as u128) >> 64).unwrap_or(0)
+    }
+
     /// The entry of a hash, or the free entry for it; `None` if all entries are used by other keys.
     fn find(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
-        let room = self.entries.len();
-        // The hash is mapped evenly to a first entry.
-        let start = usize::try_from((u128::from(upper) * room as u128) >> 64).unwrap_or(0);
-        let (before, from) = self.entries.split_at(start.min(room));
+        let start = self.start([upper, lower]);
+        let (before, from) = self.entries.split_at(start.min(self.entries.len()));
         let fits = |entry: &Entry| entry[2] == 0 || (entry[0], entry[1]) == (upper, lower);
         let behind = from.iter().position(fits).map(|at| start + at);
         behind.or_else(|| before.iter().position(fits))
@@ -137,13 +166,15 @@ mod tests {
         let mut map = OffsetMap::new(MapSettings { memory: 24 * 1000, load: 0.9, seed: 7 }, 900);
         for offset in 0..3000_u64 {
             let key = (offset % 700).to_string();
-            assert!(map.put(key.as_bytes(), Offset(offset)));
+            assert!(map.put(map.hash(key.as_bytes()), Offset(offset)));
         }
         for key in 0..700_u64 {
             let newest = (0..3000).rev().find(|offset| offset % 700 == key).map(Offset);
             assert_eq!(map.get(key.to_string().as_bytes()), newest, "{key}");
         }
         assert_eq!(map.get(b"none"), None);
+        let replaced = (0..3000).filter(|offset| map.is_replaced(Offset(*offset)));
+        assert!(replaced.eq(0..960), "as far as there are bits");
         assert_eq!(map.latest(), Some(Offset(2999)));
         assert!((map.utilization() - 0.7).abs() < 1e-9);
     }
@@ -152,10 +183,10 @@ mod tests {
     fn a_full_map_says_so() {
         let mut map = OffsetMap::new(MapSettings { memory: 24 * 10, load: 0.5, seed: 0 }, u64::MAX);
         for offset in 0..5_u64 {
-            assert!(map.put(&[b'a' + u8::try_from(offset).unwrap()], Offset(offset)));
+            assert!(map.put(map.hash(&[b'a' + u8::try_from(offset).unwrap()]), Offset(offset)));
         }
-        assert!(!map.put(b"z", Offset(5)));
-        assert!(!map.put(b"a", Offset(5)), "not even a key that is known");
+        assert!(!map.put(map.hash(b"z"), Offset(5)));
+        assert!(!map.put(map.hash(b"a"), Offset(5)), "not even a key that is known");
         assert_eq!(map.get(b"a"), Some(Offset(0)));
         assert_eq!(map.latest(), Some(Offset(4)));
         assert!(!OffsetMap::new(MapSettings { memory: 23, load: 1.0, seed: 0 }, 10).is_usable());

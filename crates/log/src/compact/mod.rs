@@ -432,14 +432,21 @@ fn index_batch(
     }
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &rules.limits, &mut scratch)?;
-    let mut records = 0;
-    for record in RawRecords::new(header, body) {
-        let record = record?;
-        let key = record.key.filter(|_| first <= record.offset);
-        if key.is_some_and(|key| !map.put(key, record.offset)) {
-            return Ok((records, true));
+    let (mut all, mut records) = (RawRecords::new(header, body).peekable(), 0);
+    while all.peek().is_some() {
+        let (mut keys, mut count) = ([([0; 2], Offset::ZERO); KEYS_AT_ONCE], 0);
+        for record in all.by_ref().take(KEYS_AT_ONCE) {
+            let record = record?;
+            if let Some(key) = record.key.filter(|_| first <= record.offset) {
+                keys[count] = (map.hash(key), record.offset);
+                count += 1;
+            }
+            records += 1;
         }
-        records += 1;
+        let refused = count - map.put_all(&keys[..count]);
+        if 0 < refused {
+            return Ok((records - refused as u64, true));
+        }
     }
     Ok((records, false))
 }
@@ -455,3 +462,5 @@ fn aborted_in(
 
 /// Kafka's default: half of `log.cleaner.io.buffer.size`.
 const BUFFER_BYTES: usize = 256 << 10;
+/// About as many cache misses as a processor can wait for at a time.
+const KEYS_AT_ONCE: usize = 16;
