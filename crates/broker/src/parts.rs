@@ -13,7 +13,7 @@ use ottla_links::{Controllers, Forwarder, NodeContext};
 use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
 use ottla_net::LimitsHandle;
-use ottla_partitions::ReplicaManager;
+use ottla_partitions::{DiskReads, ReplicaManager};
 use ottla_telemetry::Telemetry;
 use ottla_types::{NodeId, TopicName};
 use parking_lot::Mutex;
@@ -52,6 +52,8 @@ pub(crate) struct Parts {
     pub(crate) coordinators: Arc<Coordinators>,
     /// Memory for short reads of fetches.
     pub(crate) read_buffers: Arc<ReadBuffers>,
+    /// Reads of fetches that wait for the disk.
+    pub(crate) disk_reads: DiskReads,
     /// Fetch sessions.
     pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
     /// What is shown of this node.

@@ -11,6 +11,7 @@ mod cleaner;
 mod config;
 mod directories;
 mod directory;
+mod disk;
 mod error_code;
 mod fetcher;
 mod flusher;
@@ -36,6 +37,7 @@ pub use directories::{
     OpenedDirectory,
 };
 pub use directory::Directory;
+pub use disk::DiskReads;
 pub use error_code::{append_refusal, log_error, read_error};
 pub use fetcher::Fetchers;
 pub use manager::{NewFollowers, ReplicaManager};

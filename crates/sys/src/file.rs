@@ -120,6 +120,22 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
     })
 }
 
+/// Waits until the range of the file is in the page cache, without copying it.
+///
+/// # Errors
+/// The disk failed.
+pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
+    // Unlike advice, this waits, and lets the kernel read ahead in large pages.
+    let (nowhere, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
+    while done < len {
+        match sendfile(&nowhere, file, position + done as u64, len - done)? {
+            0 => break,
+            sent => done += sent,
+        }
+    }
+    Ok(())
+}
+
 /// Whether this user may write to a path. This is only asked, nothing is written.
 pub fn is_writable(path: &Path) -> bool {
     rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()
@@ -180,6 +196,14 @@ mod tests {
         let mut got = String::new();
         incoming.read_to_string(&mut got).unwrap();
         assert_eq!(got, "world");
+    }
+
+    #[test]
+    fn a_range_is_made_resident_even_if_it_passes_the_end() {
+        let file = File::open(std::env::current_exe().unwrap()).unwrap();
+        let len = file.metadata().unwrap().len();
+        make_resident(&file, len - 100_000, 200_000).unwrap();
+        assert!(is_resident(&file, len - 100_000, 100_000));
     }
 
     #[test]

@@ -21,7 +21,10 @@ mod service;
 mod space;
 
 pub use child::{Notice, end_with_parent, notify};
-pub use file::{is_resident, is_writable, open_for_blocks, open_for_reads, sendfile, write_all_at};
+pub use file::{
+    is_resident, is_writable, make_resident, open_for_blocks, open_for_reads, sendfile,
+    write_all_at,
+};
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use lock::lock_exclusive;
 pub use map::MappedFile;

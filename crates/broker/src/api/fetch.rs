@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_codec::{Few, RecordData, Str};
+use ottla_codec::{Few, FileRange, RecordData, Str};
 use ottla_links::NodeContext;
 use ottla_partitions::{
     ChangedPartitions, End, Partition, PartitionKey, Reach, ReadOutcome, ReadSpec, Reader,
@@ -79,10 +79,19 @@ pub(crate) fn handle(
     let read = plan.read(true);
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
-    if plan.is_enough(&read) || request.max_wait_ms <= 0 {
+    let at_once = request.max_wait_ms <= 0;
+    if read.on_disk.is_empty() && (at_once || plan.is_enough(&read)) {
         return Reply::Now(plan.answer(read));
     }
+    let on_disk = read.on_disk;
     Reply::later(async move {
+        if !on_disk.is_empty() {
+            plan.parts.disk_reads.load(on_disk).await;
+            let read = plan.read(false);
+            if at_once || plan.is_enough(&read) {
+                return plan.answer(read);
+            }
+        }
         let read = match plan.changed.clone() {
             Some(changed) => plan.wait_as_replica(&changed, deadline).await,
             None => plan.wait(deadline).await,
@@ -232,11 +241,14 @@ struct Plan {
 }
 
 /// Result of reading all partitions once.
+#[derive(Default)]
 struct Read {
     outcomes: Few<(PartitionKey, Result<ReadOutcome, ErrorCode>)>,
     bytes: usize,
     /// Bytes from throttled replicas.
     throttled: usize,
+    /// What was left out, since the disk must read it first; counts among the bytes.
+    on_disk: Vec<FileRange>,
     /// Some partition has more records than a limit let in.
     full: bool,
     /// Some partition has an error, a diverging epoch or a preferred replica, which is answered at once.
@@ -244,17 +256,19 @@ struct Read {
 }
 
 impl Plan {
-    /// Reads every partition. Only the `first` read of a request takes over the follower's position.
+    /// Reads every partition. Only the `first` read of a request takes over the follower's position, and leaves
+    /// out what is not in the page cache.
     fn read(&self, first: bool) -> Read {
         let targets = self.context.targets();
         let outcomes = Few::with_capacity(targets.len());
-        let mut read = Read { outcomes, bytes: 0, throttled: 0, full: false, urgent: false };
+        let mut read = Read { outcomes, ..Read::default() };
         for target in targets {
             let left = self.max_bytes.saturating_sub(read.bytes);
             let outcome = self.read_one(target, left, read.bytes == 0, first);
             match &outcome {
                 Ok(found) => {
-                    read.bytes += found.bytes();
+                    read.bytes += found.on_disk.as_ref().map_or_else(|| found.bytes(), |it| it.len);
+                    read.on_disk.extend(found.on_disk.clone());
                     read.throttled += if found.throttled { found.bytes() } else { 0 };
                     read.full |= found.full;
                     read.urgent |= found.diverging.is_some() || found.read_from.is_some();
@@ -296,6 +310,7 @@ impl Plan {
             current_leader_epoch: target.params.current_leader_epoch,
             last_fetched_epoch: target.params.last_fetched_epoch,
             reader,
+            avoids_disk: first,
         };
         let mut read = partition.read(&spec, &self.parts.read_buffers)?;
         read.throttled = throttled;

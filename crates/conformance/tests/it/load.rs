@@ -179,3 +179,19 @@ fn segments_share_a_load_and_check_their_own_records() -> Result<()> {
     ensure!(checked[0].abs_diff(100) <= 1 && checked[0] + checked[1] == 300, "{checked:?}");
     Ok(())
 }
+
+#[test]
+fn records_that_have_left_the_page_cache_are_read_whole() -> Result<()> {
+    let node = node()?;
+    let plan = "{setup: {topics: {t: {partitions: 2}}}, checks: false, client: {batch.size: 200000}, \
+        scenarios: {a: {topic: t, iterations: 10, records: 20, value: {size: 100KB, compressibility: 1}}}}";
+    let load = Load::new(node.bootstrap(), plan)?;
+    load.summary(0, "")?;
+    let evict = "-name *.log -exec dd if={} iflag=nocache count=0 status=none ;";
+    ensure!(Command::new("find").arg(node.data()).args(evict.split(' ')).status()?.success());
+    let words =
+        format!("consumer --topic t --num-records 200 --bootstrap-server {}", node.bootstrap());
+    let ran = load.ends_with(0, &words)?;
+    ensure!(ran.stdout.contains(", 19.0735, ") && ran.stdout.contains(", 200, "), ran.stdout);
+    Ok(())
+}

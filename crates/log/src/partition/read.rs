@@ -52,6 +52,10 @@ struct Cursor {
 
 // Few consumers of a partition read old records at the same time and at different positions.
 const CURSORS: usize = 4;
+// So many of a log's last bytes are taken to be in the page cache.
+const RECENT_BYTES: usize = 4 << 20;
+// A read also looks at headers before and after its batches, in bytes.
+const HEADERS_AROUND: usize = 32 << 10;
 
 impl Cursors {
     fn take(&mut self, offset: Offset) -> Option<Cursor> {
@@ -150,6 +154,32 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(Bytes::new());
         };
         read_range(&*range.file, range.position, range.len)
+    }
+
+    /// Roughly the bytes that a read from this offset would touch, if they are so far before the
+    /// end of the log that they may have left the page cache. Only the index is read, so a caller
+    /// can wait for the disk without the partition's lock.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn far_range(
+        &mut self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Option<FileRange>, ReadError> {
+        if from < self.log_start || self.end <= from {
+            return Ok(None);
+        }
+        let index = self.segment_of(from);
+        let is_active = index + 1 == self.segments.len();
+        let segment = &mut self.segments[index];
+        let position = segment.hint(&self.home, |entry| entry.offset <= from)?;
+        let rest = usize::try_from(segment.size() - position).unwrap_or(usize::MAX);
+        if is_active && rest <= RECENT_BYTES {
+            return Ok(None);
+        }
+        let len = max_bytes.saturating_add(HEADERS_AROUND).min(rest);
+        Ok(StorageFile::lend(&self.opened(index)?).map(|file| FileRange { file, position, len }))
     }
 
     /// Position at which the index says to start looking for a batch; for measurements.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_codec::{Few, Part, RecordData};
+use ottla_codec::{Few, FileRange, Part, RecordData};
 use ottla_log::{AbortedTransaction, ReadBuffers};
 use ottla_replica::{Fetched, Standing};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
@@ -56,6 +56,8 @@ pub struct ReadSpec {
     pub last_fetched_epoch: i32,
     /// The reader.
     pub reader: Reader,
+    /// Whether records that are not in the page cache are left out; see [`ReadOutcome::on_disk`].
+    pub avoids_disk: bool,
 }
 
 /// The kind of reader.
@@ -85,6 +87,8 @@ pub struct ReadOutcome {
     pub diverging: Option<Diverging>,
     /// The batches.
     pub records: RecordData,
+    /// Instead of batches: what the disk must read first.
+    pub on_disk: Option<FileRange>,
     /// No more of this partition fits into this answer: a limit was reached, or the segment ends.
     pub full: bool,
     /// Aborted transactions among the batches, for `read_committed` readers.
@@ -148,6 +152,7 @@ impl Partition {
             log_start: replica.log().log_start_offset(),
             diverging,
             records: RecordData::default(),
+            on_disk: None,
             full: false,
             aborted: (spec.reach == Reach::LastStable).then(Vec::new),
             isr_changes,
@@ -179,6 +184,15 @@ impl Partition {
         Range { start: offset, end: upper }: Range<Offset>,
         outcome: &mut ReadOutcome,
     ) -> Result<(), ErrorCode> {
+        if spec.avoids_disk && (0 < spec.max_bytes || spec.at_least_one) {
+            let far = log.far_range(offset, spec.max_bytes);
+            let far = far.map_err(|error| self.note_failed_read(&error))?;
+            outcome.on_disk =
+                far.filter(|it| !ottla_sys::is_resident(&it.file, it.position, it.len));
+            if outcome.on_disk.is_some() {
+                return Ok(());
+            }
+        }
         let slice = log
             .read_into(buffers.take(), offset, spec.max_bytes, upper, spec.at_least_one)
             .map_err(|error| self.note_failed_read(&error))?;
