@@ -119,6 +119,17 @@ impl Journal {
             ended: MonoTime::ZERO,
             deed,
         }));
+        self.count_part(writer, part, (&report, owed, read_back), verdict);
+    }
+
+    /// `owed` records of the part had to be in the log, and `read_back` were.
+    fn count_part(
+        &self,
+        writer: &Writer,
+        part: &[(u32, &Entry)],
+        (report, owed, read_back): (&ottla_history::Report, usize, usize),
+        verdict: &mut Verdict,
+    ) {
         for (check, checked, anomaly, what) in [
             (
                 Check::NoLoss,

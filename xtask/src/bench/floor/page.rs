@@ -45,7 +45,8 @@ pub(super) fn write(workspace: &Workspace, raw: &Path) -> Result<()> {
          <title>Ottla, Kafka and the floor</title><style>{STYLE}</style>\n\
          <header><h1>Ottla, Kafka {kafka} and the floor</h1><p>{processor}, {cores} cores for brokers and client together · {kernel} · {java}</p></header>\n\
          <main><p>The floor is a program that reads the same client's requests, writes their bytes to a file and answers. A bar is the \
-         median of all rounds, its line their range. Every record was written with acks=all, and in the brokers' scenarios read back and checked.</p>\n\
+         median of all rounds, its line their range. Every record was written with acks=all, and in the brokers' scenarios read back and checked. \
+         Runs are short: on few cores three JVMs may not have compiled all their code by the end.</p>\n\
          <div class=tiles>{}</div>\n{settings}</main>\n\
          <footer>Made by <kbd>cargo xtask {command}</kbd> at {time}, commit {commit}. <a href=\"../benches/runs/{file}\">Raw data</a> · \
          <a href=../benches/scenarios>scenarios</a> · <a href=benchmarks.md#beside-the-floor>method and profiles</a></footer></html>\n",
@@ -97,6 +98,8 @@ fn bars(row: &Row<'_>) -> String {
         if row.is_rate() { "↑" } else { "↓" }
     );
     html.extend(row.cost_beside(KAFKA).map(|cost| match cost {
+        // Such a latency is the length of a queue, and grows with the run.
+        ..0.01 => "<span>Kafka fell behind the load</span>".to_owned(),
         ..1.0 => format!("<span class=good>{:.1} × better than Kafka</span>", cost.recip()),
         _ => format!("<b class=bad>{cost:.1} × worse than Kafka</b>"),
     }));
