@@ -39,6 +39,8 @@ pub(super) struct Cursors(Option<Box<Ends>>);
 struct Ends {
     ends: [Option<Cursor>; CURSORS],
     oldest: usize,
+    /// The latest results of `far_range`, by segment.
+    far: [Option<(Offset, std::ops::Range<u64>)>; CURSORS],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +58,8 @@ const CURSORS: usize = 4;
 const RECENT_BYTES: usize = 4 << 20;
 // A read also looks at headers before and after its batches, in bytes.
 const HEADERS_AROUND: usize = 32 << 10;
+// Short reads that follow each other share one question to the page cache.
+const FAR_BYTES_MIN: usize = 1 << 20;
 
 impl Cursors {
     fn take(&mut self, offset: Offset) -> Option<Cursor> {
@@ -65,7 +69,7 @@ impl Cursors {
     }
 
     fn put(&mut self, cursor: Cursor) {
-        let Ends { ends, oldest } = &mut **self.0.get_or_insert_default();
+        let Ends { ends, oldest, .. } = &mut **self.0.get_or_insert_default();
         let free = ends.iter().position(Option::is_none).unwrap_or(*oldest);
         ends[free] = Some(cursor);
         *oldest = (free + 1) % CURSORS;
@@ -158,7 +162,8 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Roughly the bytes that a read from this offset would touch, if they are so far before the
     /// end of the log that they may have left the page cache. Only the index is read, so a caller
-    /// can wait for the disk without the partition's lock.
+    /// can wait for the disk without the partition's lock. Short reads get a longer range, and the next
+    /// ones inside it get none.
     ///
     /// # Errors
     /// The disk failed.
@@ -178,7 +183,17 @@ impl<S: Storage> PartitionLog<S> {
         if is_active && rest <= RECENT_BYTES {
             return Ok(None);
         }
-        let len = max_bytes.saturating_add(HEADERS_AROUND).min(rest);
+        let needed = max_bytes.saturating_add(HEADERS_AROUND).min(rest);
+        let (base, len) = (segment.base(), needed.max(FAR_BYTES_MIN).min(rest));
+        let far = &mut self.cursors.0.get_or_insert_default().far;
+        let covers = |(segment, range): &(Offset, std::ops::Range<u64>)| {
+            *segment == base && range.start <= position && position + needed as u64 <= range.end
+        };
+        if far.iter().flatten().any(covers) {
+            return Ok(None);
+        }
+        far.rotate_right(1);
+        far[0] = Some((base, position..position + len as u64));
         Ok(StorageFile::lend(&self.opened(index)?).map(|file| FileRange { file, position, len }))
     }
 
