@@ -30,9 +30,9 @@ pub(super) const KEYS: &[Key] = &[
     long("queued.max.request.bytes").or("-1")
         .doc("Bytes of requests that all connections may hold; -1 is 512 MiB, or a quarter of the process's memory if that is less."),
     int("socket.send.buffer.bytes").or("102400").high()
-        .doc("SO_SNDBUF of server sockets. Unless it is set, or with -1, the system fits it to each connection, which is faster for large batches."),
+        .doc("SO_SNDBUF of server sockets. Unless it is set, or with -1, the system fits it to each connection."),
     int("socket.receive.buffer.bytes").or("102400").high()
-        .doc("SO_RCVBUF of server sockets. Unless it is set, or with -1, the system fits it to each connection, which is faster for large batches."),
+        .doc("SO_RCVBUF of server sockets. Unless it is set, or with -1, the system fits it to each connection."),
     int("socket.request.max.bytes").or("104857600").at_least(1).high()
         .doc("Largest request that is accepted; a larger one closes the connection."),
     int("socket.listen.backlog.size").or("50").at_least(1)
