@@ -25,6 +25,7 @@ const TARGETS: &[(&str, &[&str], Option<lists::List>)] = &[
     ("metadata", &["metadata.schema"], Some(lists::metadata_records)),
     ("group", &["group-coordinator.schema"], Some(lists::coordinator_records)),
     ("txn", &["transaction-coordinator.schema"], None),
+    ("share", &["share-coordinator.schema"], None),
     ("record", &["control.schema"], None),
     ("log", &["storage.schema"], None),
 ];

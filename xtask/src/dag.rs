@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("foundation", &["codec", "types", "sys", "metrics"]),
     ("format", &["config", "record", "schema", "protocol"]),
     ("machinery", &["log", "coordinator", "quota"]),
-    ("core", &["replica", "quorum", "metadata", "group", "txn", "auth", "history"]),
+    ("core", &["replica", "quorum", "metadata", "group", "txn", "share", "auth", "history"]),
     ("tls", &["tls"]),
     ("net", &["net"]),
     ("client", &["client"]),

@@ -77,7 +77,8 @@ impl Service for Dispatcher {
         }
     }
 
-    fn closed(&self, session: ClientSession, _: &Arc<ConnectionContext>) {
+    fn closed(&self, session: ClientSession, connection: &Arc<ConnectionContext>) {
+        self.parts.coordinators.shares.queues.disconnected(connection.id);
         self.parts.telemetry.clients.closed(&session.client);
     }
 

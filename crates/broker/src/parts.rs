@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_codec::Str;
 use ottla_controller::quorum::{ControllerHandle, QuorumHandle};
-use ottla_coordinators::{Coordinators, OFFSETS_TOPIC, TRANSACTION_TOPIC};
+use ottla_coordinators::{Coordinators, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_links::{Controllers, Forwarder, NodeContext};
 use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
@@ -162,8 +162,7 @@ pub(crate) fn endpoints_of(image: &ClusterImage, nodes: &[i32], listener: &str) 
 }
 
 /// Topics that coordinators keep their state in.
-pub(crate) const INTERNAL_TOPICS: &[&str] =
-    &[OFFSETS_TOPIC, TRANSACTION_TOPIC, "__share_group_state"];
+pub(crate) const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC, SHARE_TOPIC];
 
 /// Whether a topic belongs to a coordinator.
 pub(crate) fn is_internal(topic: &TopicName) -> bool {

@@ -165,6 +165,18 @@ impl Quotas {
         !self.limits.load().clients.is_empty()
     }
 
+    /// Charges a member of a share group for records that are locked for it, and so are sent in any case; returns for how
+    /// long it is throttled.
+    pub(crate) fn delivered(
+        &self,
+        bytes: usize,
+        ctx: &RequestContext,
+        config: &QuotaConfig,
+        now: MonoTime,
+    ) -> Duration {
+        self.charge(QuotaKind::Fetch, ctx, bytes as f64, config, now)
+    }
+
     /// Charges a client for the processing time of a request, and for the bytes of a Produce request; returns for how
     /// long it is throttled. `exempt` requests and those without an answer are not charged for their time.
     pub(crate) fn settle(

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
+use ottla_coordinators::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_links::{Forwarder, NodeContext};
 use ottla_protocol::CreateTopicsRequest;
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -61,6 +61,7 @@ impl TopicCreation {
                         let key = match topic.name.as_str() {
                             OFFSETS_TOPIC => "offsets.topic.replication.factor",
                             TRANSACTION_TOPIC => "transaction.state.log.replication.factor",
+                            SHARE_TOPIC => "share.coordinator.state.topic.replication.factor",
                             _ => "default.replication.factor",
                         };
                         let advice = (code == ErrorCode::InvalidReplicationFactor)
@@ -90,6 +91,9 @@ impl TopicCreation {
                     ],
                 );
             }
+            if &**name == SHARE_TOPIC {
+                return share_topic(name, &config.topics.share_log);
+            }
             if &**name == TRANSACTION_TOPIC {
                 let topic = &config.topics.transaction_log;
                 let (segment, min_isr) =
@@ -116,6 +120,20 @@ impl TopicCreation {
             ..Default::default()
         }
     }
+}
+
+/// Its coordinators delete old records themselves.
+fn share_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
+    let (segment, min_isr) =
+        (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("compression.type", "producer"),
+        ("min.insync.replicas", &min_isr),
+        ("retention.ms", "-1"),
+        ("segment.bytes", &segment),
+    ];
+    creatable(name, topic.partitions, topic.replication_factor, &configs)
 }
 
 fn creatable(

@@ -76,6 +76,10 @@ requests! {
     TxnOffsetCommit: TxnOffsetCommitRequest => TxnOffsetCommitResponse;
     EndTxn: EndTxnRequest => EndTxnResponse;
     ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    ShareGroupDescribe: ShareGroupDescribeRequest => ShareGroupDescribeResponse;
+    DescribeShareGroupOffsets: DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
+    AlterShareGroupOffsets: AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
+    DeleteShareGroupOffsets: DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse;
     DescribeTransactions: DescribeTransactionsRequest => DescribeTransactionsResponse;
     ListTransactions: ListTransactionsRequest => ListTransactionsResponse;
     OffsetForLeaderEpoch: OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
@@ -115,6 +119,11 @@ requests! {
 requests! {
     untold;
     WriteTxnMarkers: WriteTxnMarkersRequest => WriteTxnMarkersResponse;
+    InitializeShareGroupState: InitializeShareGroupStateRequest => InitializeShareGroupStateResponse;
+    ReadShareGroupState: ReadShareGroupStateRequest => ReadShareGroupStateResponse;
+    WriteShareGroupState: WriteShareGroupStateRequest => WriteShareGroupStateResponse;
+    DeleteShareGroupState: DeleteShareGroupStateRequest => DeleteShareGroupStateResponse;
+    ReadShareGroupStateSummary: ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse;
     DescribeQuorum: DescribeQuorumRequest => DescribeQuorumResponse;
     Envelope: EnvelopeRequest => EnvelopeResponse;
     SaslHandshake: SaslHandshakeRequest => SaslHandshakeResponse;

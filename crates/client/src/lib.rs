@@ -35,8 +35,8 @@ pub use admin::{
     FeatureUpgrade, GroupDescription, GroupListing, GroupMember, GroupOffset, LogDir,
     LogDirReplica, NewTopic, Node, OffsetAt, OffsetSpec, PartitionOutcome, PartitionProducer,
     QuorumDescription, QuorumReplica, QuotaMatch, QuotaType, Reassignment, ResourceType,
-    ScramAlteration, ScramCredential, ScramMechanism, TopicPartition, TransactionDescription,
-    TransactionListing,
+    ScramAlteration, ScramCredential, ScramMechanism, ShareOffset, TopicPartition,
+    TransactionDescription, TransactionListing,
 };
 pub use api::Request;
 pub use client::{Client, ClientOptions};

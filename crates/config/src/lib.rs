@@ -46,9 +46,9 @@ pub use broker::{
     ConsumerGroups, ControllerConfig, DirConfig, Durability, FetchConfig, GroupConfig, HttpConfig,
     InternalTopic, IssuerConfig, LifecycleConfig, ListenerSecurity, Listeners, LogConfig,
     NetworkConfig, OffsetsTopic, ProduceValidation, QuorumConfig, QuotaConfig, QuotaWindow,
-    ReplicationConfig, Roles, SaslConfig, ScrubConfig, SecretSource, SecurityConfig, StoreConfig,
-    ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig, TopicPolicy,
-    TransactionConfig, effective_topic_texts,
+    ReplicationConfig, Roles, SaslConfig, ScrubConfig, SecretSource, SecurityConfig, ShareConfig,
+    ShareGroupConfig, ShareStart, StoreConfig, ThrottledReplicas, TimestampType, TlsConfig,
+    TokenConfig, TopicConfig, TopicPolicy, TransactionConfig, effective_topic_texts,
 };
 pub use describe::{Described, Provided, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};

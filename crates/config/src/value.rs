@@ -183,7 +183,9 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
         (Check::HostPorts, Value::List(entries)) => {
             address::bootstrap_servers(key.name, entries).map(drop)
         }
-        (Check::ShareOffsetReset, Value::Text(text)) if !share_offset_reset(text) => {
+        (Check::ShareOffsetReset, Value::Text(text))
+            if crate::ShareStart::parse(text).is_none() =>
+        {
             refuse("must be earliest, latest or by_duration: with an ISO 8601 duration".to_owned())
         }
         (Check::HttpListener, Value::Text(text))
@@ -229,50 +231,6 @@ fn throttled_replicas(entries: &[String]) -> bool {
             entry.split_once(':').is_some_and(|(left, right)| number(left) && number(right))
         }),
     }
-}
-
-fn share_offset_reset(text: &str) -> bool {
-    match text.strip_prefix("by_duration:") {
-        Some(duration) => iso_duration(duration),
-        None => text == "earliest" || text == "latest",
-    }
-}
-
-/// Whether this is a non-negative ISO 8601 duration of days, hours, minutes and seconds, as
-/// Java's `Duration.parse` reads it.
-fn iso_duration(text: &str) -> bool {
-    let upper = text.to_ascii_uppercase();
-    let Some(rest) = upper.strip_prefix('P') else { return false };
-    let (days, time) = match rest.split_once('T') {
-        Some((_, "")) => return false,
-        Some((days, time)) => (days, time),
-        None => (rest, ""),
-    };
-    let days_fine = days.is_empty() || days.strip_suffix('D').is_some_and(digits);
-    let some = !days.is_empty() || !time.is_empty();
-    some && days_fine && time_part(time)
-}
-
-fn time_part(mut text: &str) -> bool {
-    for unit in ['H', 'M'] {
-        if let Some((number, rest)) = text.split_once(unit) {
-            if !digits(number) {
-                return false;
-            }
-            text = rest;
-        }
-    }
-    match text.strip_suffix('S') {
-        Some(seconds) => match seconds.split_once('.') {
-            Some((whole, part)) => digits(whole) && digits(part) && part.len() <= 9,
-            None => digits(seconds),
-        },
-        None => text.is_empty(),
-    }
-}
-
-fn digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Text of a number as Java's `Double.toString` writes it.

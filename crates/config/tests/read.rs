@@ -11,8 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Fields that are not read yet, since their feature does not exist; the status of their keys says so.
-const LATER: [&str; 2] = [
-    "share_log",
+const LATER: [&str; 1] = [
     // The controller asks for the key itself, topic by topic.
     "unclean_leader_election",
 ];

@@ -193,7 +193,7 @@ impl<K: Kind> Coordinator<K> {
         shards
     }
 
-    fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<K>>> {
+    pub(crate) fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<K>>> {
         self.0.shards.get(&index).map(|shard| shard.clone())
     }
 }

@@ -3,6 +3,8 @@
 //! Each match names every variant, so that a new one does not compile until its code is decided.
 
 use ottla_group::GroupError;
+use ottla_partitions::Refusal;
+use ottla_share::ShareError;
 use ottla_txn::TxnError;
 use ottla_types::ErrorCode;
 
@@ -62,4 +64,29 @@ pub const fn txn_error(error: TxnError) -> ErrorCode {
         TxnError::InvalidTxnState => ErrorCode::InvalidTxnState,
         TxnError::TransactionalIdNotFound => ErrorCode::TransactionalIdNotFound,
     }
+}
+
+/// Kafka's code for an error of a queue or of the share coordinator, with its text.
+pub(crate) fn share_refusal(error: ShareError) -> Refusal {
+    let code = match error {
+        ShareError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        ShareError::NotCoordinator => ErrorCode::NotCoordinator,
+        ShareError::Unavailable => ErrorCode::CoordinatorNotAvailable,
+        ShareError::NotStored => ErrorCode::UnknownServerError,
+        ShareError::Uninitialized | ShareError::NeverDelivered => ErrorCode::InvalidRequest,
+        ShareError::FencedLeader => ErrorCode::FencedLeaderEpoch,
+        ShareError::FencedState => ErrorCode::FencedStateEpoch,
+        ShareError::NotHeld | ShareError::NoRenewals => ErrorCode::InvalidRecordState,
+    };
+    Refusal::with_string(code, error.to_string())
+}
+
+/// What members are told when the share coordinator refuses their partition's leader for good. Fenced, they look for the
+/// leader, which then reads the state again.
+pub(crate) fn told_to_members(refusal: &Refusal) -> Refusal {
+    let is_fenced =
+        [ErrorCode::FencedLeaderEpoch, ErrorCode::FencedStateEpoch].contains(&refusal.code);
+    let code =
+        if is_fenced { ErrorCode::NotLeaderOrFollower } else { ErrorCode::UnknownServerError };
+    Refusal::with_string(code, refusal.text().unwrap_or_else(|| refusal.code.message()).to_owned())
 }

@@ -17,13 +17,13 @@ use ottla_config::BrokerConfig;
 use ottla_coordinator::Machine as _;
 use ottla_group::{
     Assignor, CommittedOffset, ConsumerTimes, DeletedTopic, GroupConfig, GroupEvent, GroupId,
-    MigrationPolicy, Request, Response, Topic, Topics,
+    MigrationPolicy, Request, Response, ShareRequest, ShareResponse, Topic, Topics,
 };
 use ottla_log::Admission;
 use ottla_metadata::ImageDelta;
-use ottla_partitions::ReplicaManager;
+use ottla_partitions::{Refusal, ReplicaManager};
 use ottla_record::Compression;
-use ottla_types::PartitionIndex;
+use ottla_types::{ErrorCode, PartitionIndex};
 
 use crate::coordinator::{self, Coordinator, CoordinatorAnswer};
 pub use figures::GroupFigures;
@@ -61,6 +61,9 @@ impl Settings {
             core.consumer_migration = policy;
         }
         core.consumer_regex_refresh_interval = groups.consumer.regex_refresh_interval;
+        core.share_group_size_max = size(config.shares.members_max);
+        core.share = topics::share_times(&config.shares.of_group(|_| None));
+        core.share_initialize_retry_interval = config.shares.initialize_retry_interval;
         core.offset_metadata_max = size(groups.offset_metadata_bytes_max);
         core.offsets_retention = groups.offsets_retention;
         core.offsets_retention_check_interval = groups.offsets_retention_check_interval;
@@ -122,6 +125,9 @@ impl GroupHandle {
         let mut settings = Settings::of(&config);
         settings.core.consumer_of_group =
             Arc::new(topics::own_times(image, &config.groups.consumer));
+        let shares = crate::share::own_configs(image, &config.shares);
+        let shares = shares.map(|(group, own)| (GroupId::from(group), topics::share_times(&own)));
+        settings.core.share_of_group = Arc::new(shares.collect());
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
@@ -139,6 +145,33 @@ impl GroupHandle {
     /// Asks the shard of a group; without one this broker is not the group's coordinator.
     pub fn ask(&self, group: &GroupId, request: Request) -> CoordinatorAnswer<Response> {
         self.ask_partition(self.partition_of(group), request)
+    }
+
+    /// Whether this broker is the coordinator of a share group with this id.
+    pub fn is_share_group(&self, group: &GroupId) -> bool {
+        let shard = self.shards.shard(self.partition_of(group));
+        shard.is_some_and(|shard| shard.look(|groups| groups.is_share_group(group)))
+    }
+
+    /// Asks about a share group.
+    ///
+    /// # Errors
+    /// The coordinator refuses.
+    pub fn ask_share(
+        &self,
+        group: &GroupId,
+        request: ShareRequest,
+    ) -> impl Future<Output = Result<ShareResponse, Refusal>> + use<> {
+        let answer = self.ask(group, Request::Share(group.clone(), request));
+        async move {
+            let Some(Response::Share(result)) = answer.wait().await else {
+                return Err(ErrorCode::NotCoordinator.into());
+            };
+            result.map_err(|refused| match (crate::group_error(refused.error), refused.message) {
+                (code, Some(text)) => Refusal::with_string(code, text),
+                (code, None) => code.into(),
+            })
+        }
     }
 
     /// The partition of `__consumer_offsets` that a group belongs to.

@@ -6,6 +6,7 @@ mod coordinator;
 mod error_code;
 mod group;
 mod producer_ids;
+mod share;
 mod transaction;
 mod write_markers;
 
@@ -19,6 +20,9 @@ pub use coordinator::CoordinatorAnswer;
 pub use error_code::{group_code, group_error, txn_error};
 pub use group::{GroupFigures, GroupHandle, OFFSETS_TOPIC};
 pub use producer_ids::ProducerIds;
+pub use share::{
+    Delivery, Order, Place, Queue, Queues, SHARE_TOPIC, Sessions, ShareHandle, ShareStore,
+};
 pub use transaction::{
     Entry, ProducerQueues, TRANSACTION_TOPIC, TransactionHandle, Turn, Verifier, outcomes,
 };
@@ -30,6 +34,8 @@ pub struct Coordinators {
     pub groups: GroupHandle,
     /// Coordinates transactions.
     pub transactions: TransactionHandle,
+    /// Share coordinators, and the queues of the partitions that this broker leads.
+    pub shares: ShareHandle,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// Asks coordinators of transactions, here and on other brokers.
@@ -44,18 +50,21 @@ impl Coordinators {
         let groups = GroupHandle::start(replicas);
         let transactions = TransactionHandle::start(replicas, &groups, &links, &producer_ids);
         let verifier = Verifier::new(transactions.clone(), links);
-        Self { groups, transactions, producer_ids, verifier }
+        let shares = ShareHandle::start(replicas, &groups);
+        Self { groups, shares, transactions, producer_ids, verifier }
     }
 
     /// Follows the published metadata.
     pub fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
         self.groups.apply(delta, image);
         self.transactions.apply(delta, image);
+        self.shares.apply(delta, image);
     }
 
     /// Refuses pending requests when the node stops; nothing is appended any more.
     pub fn close(&self) {
         self.groups.close();
         self.transactions.close();
+        self.shares.close();
     }
 }

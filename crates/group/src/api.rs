@@ -14,6 +14,7 @@ pub use crate::consumer_api::*;
 use crate::names::{
     AppendId, Epoch, GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Token, Topic,
 };
+pub use crate::share_api::*;
 
 /// Why a request or a part of it was refused. Each is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -172,6 +173,8 @@ pub enum Request {
     LimitedConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeat>, TopicView),
     /// Describe consumer groups.
     ConsumerGroupDescribe(Vec<GroupId>),
+    /// About a share group.
+    Share(GroupId, ShareRequest),
 }
 
 /// One answer, of the same variant as its request.
@@ -204,6 +207,8 @@ pub enum Response {
     ConsumerGroupHeartbeat(Result<ConsumerGroupHeartbeatResponse, Refused>),
     /// To [`Request::ConsumerGroupDescribe`], in its order.
     ConsumerGroupDescribe(Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)>),
+    /// About a share group.
+    Share(Result<ShareResponse, Refused>),
 }
 
 /// What the shell must do.

@@ -35,6 +35,14 @@ pub struct GroupConfig {
     pub consumer_migration: MigrationPolicy,
     /// `group.consumer.regex.refresh.interval.ms`.
     pub consumer_regex_refresh_interval: Duration,
+    /// `group.share.max.size`.
+    pub share_group_size_max: usize,
+    /// Times of share groups.
+    pub share: ConsumerTimes,
+    /// Those of share groups that have their own.
+    pub share_of_group: Arc<BTreeMap<GroupId, ConsumerTimes>>,
+    /// `group.share.initialize.retry.interval.ms`: work for share coordinators is handed out again after this time.
+    pub share_initialize_retry_interval: Duration,
     /// `offset.metadata.max.bytes`. Compared with the number of UTF-16 units, as in Kafka.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`.
@@ -109,6 +117,10 @@ impl Default for ConsumerTimes {
 }
 
 impl GroupConfig {
+    pub(crate) fn share_times(&self, group: &GroupId) -> &ConsumerTimes {
+        self.share_of_group.get(group).unwrap_or(&self.share)
+    }
+
     fn times_of(&self, group: &GroupId) -> &ConsumerTimes {
         self.consumer_of_group.get(group).unwrap_or(&self.consumer)
     }
@@ -140,6 +152,10 @@ impl Default for GroupConfig {
             consumer_assignor: Assignor::Uniform,
             consumer_migration: MigrationPolicy::Bidirectional,
             consumer_regex_refresh_interval: Duration::from_secs(600),
+            share_group_size_max: 200,
+            share: ConsumerTimes::default(),
+            share_of_group: Arc::default(),
+            share_initialize_retry_interval: Duration::from_secs(30),
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 3600),
             offsets_retention_check_interval: Duration::from_secs(600),

@@ -47,6 +47,7 @@ pub(crate) fn refuse(request: Request, error: GroupError) -> Response {
         Request::ConsumerGroupDescribe(groups) => Response::ConsumerGroupDescribe(
             groups.into_iter().map(|group| (group, Err(error.into()))).collect(),
         ),
+        Request::Share(..) => Response::Share(Err(error.into())),
         Request::DeleteGroups(groups) => {
             Response::DeleteGroups(groups.into_iter().map(|group| (group, Err(error))).collect())
         }
@@ -84,6 +85,7 @@ pub(crate) fn fail(response: Response, error: GroupError) -> Response {
         Response::ConsumerGroupDescribe(groups) => Response::ConsumerGroupDescribe(
             groups.into_iter().map(|(group, _)| (group, Err(error.into()))).collect(),
         ),
+        Response::Share(_) => Response::Share(Err(error.into())),
         Response::DeleteGroups(groups) => Response::DeleteGroups(
             groups.into_iter().map(|(group, _)| (group, Err(error))).collect(),
         ),

@@ -29,6 +29,8 @@ pub(crate) enum Op {
     Ended { producer: ProducerId, committed: bool, marked_at: Offset },
     /// A consumer group has changed.
     Consumer { group: GroupId, undo: Undo },
+    /// A share group has changed.
+    Share { group: GroupId, undo: Box<crate::share::Change> },
     /// A group was created.
     Created(GroupId),
     /// A group was removed.

@@ -1,4 +1,4 @@
-//! Kafka's group coordinator, classic and consumer protocol (KIP-848), as a pure state machine.
+//! Kafka's group coordinator, classic, consumer (KIP-848) and share groups (KIP-932), as a pure state machine.
 //!
 //! A [`GroupShard`] holds the groups of one partition of `__consumer_offsets`: their members,
 //! leaders and generations, and the offsets they have committed. It does no I/O and reads neither a
@@ -21,7 +21,7 @@
 //! append fails, its changes and all later ones are undone.
 //!
 //! The caller authorizes requests, provides the topics ([`Topics`]), and decodes and encodes
-//! messages. Groups of KIP-932 and KIP-1071 are kept and listed, but not served.
+//! messages. Streams groups (KIP-1071) are kept and listed, but not served.
 
 #![doc = include_str!("../README.md")]
 
@@ -43,6 +43,8 @@ mod offsets;
 mod records;
 mod registry;
 mod shard;
+mod share;
+mod share_api;
 mod state;
 mod stats;
 mod subscription;

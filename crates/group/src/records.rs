@@ -18,6 +18,7 @@ use crate::generated::{
     OffsetCommitKey, OffsetCommitValue, group_metadata_value::MemberMetadata,
 };
 use crate::names::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
+use crate::share;
 
 /// Record ids, the first two bytes of a key. Ids 0 and 1 are both offsets: they were versions once.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
@@ -143,6 +144,8 @@ pub(crate) enum Replayed {
     GroupEnd(GroupId),
     /// A change of a consumer group.
     Consumer { group: GroupId, change: Change },
+    /// A record of a share group.
+    Share { group: GroupId, change: share::Change },
     /// A record or tombstone of a group of another kind.
     Foreign { group: GroupId, record: ForeignRecord },
 }
@@ -181,6 +184,10 @@ pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Replayed
         id if consumer::is_known(id) => {
             let (group, change) = consumer::read(id, &mut reader, value)?;
             Some(Replayed::Consumer { group, change })
+        }
+        share::records::MEMBER..=share::records::PARTITIONS => {
+            let (group, change) = share::records::read(id, &mut reader, value)?;
+            Some(Replayed::Share { group, change })
         }
         id => match ForeignRecord::from_id(id) {
             None => None,

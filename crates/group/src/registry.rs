@@ -8,6 +8,7 @@ use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
 use crate::foreign::ForeignGroup;
 use crate::names::GroupId;
+use crate::share::ShareGroup;
 
 /// A group of any kind.
 #[derive(Debug)]
@@ -16,6 +17,8 @@ pub(crate) enum Group {
     Classic(Box<ClassicGroup>),
     /// A consumer group (KIP-848).
     Consumer(Box<ConsumerGroup>),
+    /// A share group (KIP-932).
+    Share(Box<ShareGroup>),
     /// A group of another protocol.
     Foreign(ForeignGroup),
 }
@@ -63,7 +66,7 @@ impl Registry {
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.get_mut(id)? {
             Group::Classic(group) => Some(group),
-            Group::Consumer(_) | Group::Foreign(_) => None,
+            Group::Consumer(_) | Group::Share(_) | Group::Foreign(_) => None,
         }
     }
 
@@ -71,7 +74,15 @@ impl Registry {
     pub(crate) fn consumer_mut(&mut self, id: &str) -> Option<&mut ConsumerGroup> {
         match self.get_mut(id)? {
             Group::Consumer(group) => Some(group),
-            Group::Classic(_) | Group::Foreign(_) => None,
+            Group::Classic(_) | Group::Share(_) | Group::Foreign(_) => None,
+        }
+    }
+
+    /// The group with this id in the newest view, if it is a share group.
+    pub(crate) fn share_mut(&mut self, id: &str) -> Option<&mut ShareGroup> {
+        match self.get_mut(id)? {
+            Group::Share(group) => Some(group),
+            Group::Classic(_) | Group::Consumer(_) | Group::Foreign(_) => None,
         }
     }
 
@@ -81,7 +92,7 @@ impl Registry {
         let mut groups: Vec<&mut ConsumerGroup> = slots
             .filter_map(|slot| match &mut slot.group {
                 Group::Consumer(group) => Some(&mut **group),
-                Group::Classic(_) | Group::Foreign(_) => None,
+                Group::Classic(_) | Group::Share(_) | Group::Foreign(_) => None,
             })
             .collect();
         groups.sort_by(|one, other| one.id.cmp(&other.id));
@@ -115,7 +126,7 @@ impl Registry {
         let mut groups: Vec<&mut ClassicGroup> = slots
             .filter_map(|slot| match &mut slot.group {
                 Group::Classic(group) => Some(&mut **group),
-                Group::Consumer(_) | Group::Foreign(_) => None,
+                Group::Consumer(_) | Group::Share(_) | Group::Foreign(_) => None,
             })
             .collect();
         groups.sort_by(|one, other| one.id.cmp(&other.id));

@@ -13,6 +13,7 @@ mod machine;
 mod members;
 mod offsets;
 mod retention;
+mod share;
 
 use std::collections::BTreeSet;
 
@@ -111,6 +112,7 @@ impl GroupShard {
                 self.consumer_beat(now, &beat, view, token);
             }
             Request::ConsumerGroupDescribe(groups) => self.describe_consumers(groups, token),
+            Request::Share(group, request) => self.share(now, &group, request, token),
         }
     }
 
@@ -144,6 +146,7 @@ impl GroupShard {
                     group.session_timeout(fx, now, &member);
                 } else {
                     fx.history.note(now, &group, GroupChange::Silent(member.clone()));
+                    self.share_silent(&group, &member);
                     self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
                 }
             }
@@ -186,6 +189,7 @@ impl GroupShard {
         self.groups.all().filter_map(|(id, group)| match group {
             Group::Classic(group) => Some((id, group.members().len())),
             Group::Consumer(group) => Some((id, group.members().len())),
+            Group::Share(group) => Some((id, group.members.len())),
             Group::Foreign(_) => None,
         })
     }
@@ -210,6 +214,12 @@ impl GroupShard {
                 Group::Consumer(group) => {
                     stats.members += group.members().len();
                     stats.count_consumer(group.state());
+                    continue;
+                }
+                Group::Share(group) => {
+                    stats.members += group.members.len();
+                    stats.share_groups_empty += usize::from(group.is_empty());
+                    stats.share_groups_stable += usize::from(!group.is_empty());
                     continue;
                 }
                 Group::Foreign(_) => {

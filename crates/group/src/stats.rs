@@ -39,6 +39,10 @@ pub struct Stats {
     pub consumer_groups_reconciling: usize,
     /// Consumer groups in state Stable.
     pub consumer_groups_stable: usize,
+    /// Share groups without members.
+    pub share_groups_empty: usize,
+    /// Share groups with members.
+    pub share_groups_stable: usize,
     /// Groups of unsupported kinds, which are kept but not served.
     pub groups_foreign: usize,
     /// Members of all classic and consumer groups.

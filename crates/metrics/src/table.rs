@@ -390,6 +390,12 @@ areas! {
             "Classic groups by state.";
         CONSUMER_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-count").tags(label::State::NAMES).attribute(),
             "Consumer groups by state.";
+        SHARE_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "share-group-count").tags(label::State::NAMES).attribute(),
+            "Share groups by state.";
+        SHARE_SESSIONS = gauge("kafka.server", "ShareSessionCache", "ShareSessionsCount"),
+            "Sessions of share groups' members at this broker.";
+        SHARE_SESSION_PARTITIONS = gauge("kafka.server", "ShareSessionCache", "SharePartitionsCount"),
+            "Partitions of all these sessions.";
         OLD_GROUPS = gauge("kafka.coordinator.group", "GroupMetadataManager", "NumGroups"),
             "Classic groups.";
         OLD_GROUPS_EMPTY = gauge("kafka.coordinator.group", "GroupMetadataManager", "NumGroupsEmpty"),

@@ -45,7 +45,7 @@ pub use mover::MoverThread;
 pub use ottla_replica::Durability;
 pub use partition::{
     Acks, Appended, FromClient, FromCoordinator, FsLog, Partition, PartitionConfig,
-    PartitionFigures, Position, Reach, ReadOutcome, ReadSpec, Reader, Seek,
+    PartitionFigures, Position, Reach, ReadOutcome, ReadSpec, Reader, Seek, Stretch,
 };
 pub use partitions::{HostedTopic, Partitions};
 pub use purgatory::Wait;

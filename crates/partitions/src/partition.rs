@@ -37,6 +37,7 @@ mod moves;
 mod offsets;
 mod read;
 mod replication;
+mod stretch;
 mod sync;
 mod upkeep;
 
@@ -44,6 +45,7 @@ pub(crate) use compaction::Claimed;
 pub use offsets::{Position, Seek};
 pub(crate) use ottla_replica::{Durability, FollowError, FromLeader};
 pub use read::{Reach, ReadOutcome, ReadSpec, Reader};
+pub use stretch::Stretch;
 pub use upkeep::PartitionFigures;
 
 /// When a producer gets its answer.

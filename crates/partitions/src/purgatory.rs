@@ -28,7 +28,7 @@ impl Wait {
     }
 
     /// Counts one event; further ones after the last are ignored.
-    pub(crate) fn event(&self) {
+    pub fn event(&self) {
         let left = self
             .pending
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1));

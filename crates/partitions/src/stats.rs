@@ -84,6 +84,11 @@ impl BrokerTopicStats {
         topic.mark(TopicEvent::BytesOut, u64::try_from(read.bytes()).unwrap_or_default());
     }
 
+    /// Counts records for a member of a share group.
+    pub fn shared(&self, topic: &TopicName, bytes: usize) {
+        self.topic(topic).mark(TopicEvent::BytesOut, u64::try_from(bytes).unwrap_or_default());
+    }
+
     /// Counts records from a leader; `moves` says that the replica is new in a reassignment.
     pub fn replicated_in(&self, bytes: usize, moves: bool) {
         let bytes = u64::try_from(bytes).unwrap_or_default();

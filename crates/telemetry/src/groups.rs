@@ -62,6 +62,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         &label::Protocol { protocol: "consumer" }.pairs(),
         move |s| count(figures(s).consumer()),
     );
+    of_share_groups(telemetry);
     computed(telemetry, &names::OFFSET_COUNT, &[], move |s| count(figures(s).offsets));
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
     // Kafka shows NaN if there was none recently.
@@ -81,6 +82,24 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (definition, counter) in counters {
         computed(telemetry, definition, &[], move |s| number(counter(&figures(s).counters)));
     }
+}
+
+fn of_share_groups(telemetry: &Arc<Telemetry>) {
+    let groups: [(_, Figure); 2] =
+        [("Empty", |it| it.share_empty), ("Stable", |it| it.share_stable)];
+    for (state, figure) in groups {
+        let labels = label::State { state }.pairs();
+        computed(telemetry, &names::SHARE_GROUP_COUNT, &labels, move |s| {
+            count(figure(&figures(s)))
+        });
+    }
+    computed(telemetry, &names::GROUP_COUNT, &label::Protocol { protocol: "share" }.pairs(), |s| {
+        let figures = figures(s);
+        count(figures.share_empty + figures.share_stable)
+    });
+    let sessions = |s: &Telemetry| s.coordinators.shares.queues.sessions.lock().sizes();
+    computed(telemetry, &names::SHARE_SESSIONS, &[], move |s| count(sessions(s).0));
+    computed(telemetry, &names::SHARE_SESSION_PARTITIONS, &[], move |s| count(sessions(s).1));
 }
 
 fn figures(telemetry: &Telemetry) -> GroupFigures {

@@ -31,6 +31,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
   "default.replication.factor" $replicas
   "offsets.topic.replication.factor" $replicas
   "transaction.state.log.replication.factor" $replicas
+  "share.coordinator.state.topic.replication.factor" $replicas
+  "share.coordinator.state.topic.min.isr" $inSync
   "min.insync.replicas" $inSync
   "transaction.state.log.min.isr" $inSync
   "ottla.http.listener" "0.0.0.0:9404"

@@ -19,9 +19,7 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> Reply<DeleteGroupsResponse> {
-    let coordinator = &coordinators.groups;
-    // Groups of one shard are deleted together, with one append.
-    let mut by_partition: BTreeMap<PartitionIndex, Vec<GroupId>> = BTreeMap::new();
+    let (mut groups, mut shares) = (Vec::new(), Vec::new());
     let mut seen = HashSet::new();
     let mut refused = Vec::new();
     for name in &request.groups_names {
@@ -31,8 +29,40 @@ pub(crate) fn handle(
                 continue;
             }
             let group = GroupId::from(&**name);
-            by_partition.entry(coordinator.partition_of(&group)).or_default().push(group);
+            let is_share = coordinators.groups.is_share_group(&group);
+            if is_share { &mut shares } else { &mut groups }.push(group);
         }
+    }
+    if shares.is_empty() {
+        return delete(coordinators, groups, refused);
+    }
+    let coordinators = coordinators.clone();
+    Reply::Later(Box::pin(async move {
+        // The state of a share group's partitions goes first, since only the group knows them.
+        for group in shares {
+            let deleted = coordinators.shares.delete(&group, None).await;
+            match deleted.and_then(|topics| topics.into_iter().try_for_each(|(_, result)| result)) {
+                Ok(()) => groups.push(group),
+                Err(refusal) => refused.push(result(&group, refusal.code.code())),
+            }
+        }
+        match delete(&coordinators, groups, refused) {
+            Reply::Later(wait) => wait.await,
+            ready => ready,
+        }
+    }))
+}
+
+fn delete(
+    coordinators: &Coordinators,
+    groups: Vec<GroupId>,
+    mut refused: Vec<DeletableGroupResult>,
+) -> Reply<DeleteGroupsResponse> {
+    let coordinator = &coordinators.groups;
+    // Groups of one shard are deleted together, with one append.
+    let mut by_partition: BTreeMap<PartitionIndex, Vec<GroupId>> = BTreeMap::new();
+    for group in groups {
+        by_partition.entry(coordinator.partition_of(&group)).or_default().push(group);
     }
     let asked = by_partition
         .into_iter()

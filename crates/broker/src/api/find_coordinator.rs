@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, OFFSETS_TOPIC, TRANSACTION_TOPIC};
+use ottla_coordinators::{Coordinators, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_links::NodeContext;
 use ottla_partitions::Refusal;
 use ottla_protocol::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use ottla_types::{ErrorCode, PartitionIndex, TopicName};
+use ottla_share::ShareKey;
+use ottla_types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
 use crate::parts::{Node, endpoints_of};
 use crate::request::{Reply, RequestContext};
@@ -109,13 +110,22 @@ fn place_of(
             ctx.check_transactional_id(key)?;
             Ok((TRANSACTION_TOPIC, coordinators.transactions.partition_of(key)))
         }
-        SHARE if ctx.version >= SHARE_FROM => Err(NO_SHARE_GROUPS),
+        SHARE if ctx.version >= SHARE_FROM => {
+            ctx.check_cluster()?;
+            let key = share_key(key).ok_or(ErrorCode::InvalidRequest)?;
+            Ok((SHARE_TOPIC, coordinators.shares.store.partition_of(&key.to_string())))
+        }
         _ => Err(ErrorCode::InvalidRequest.into()),
     }
 }
 
-const NO_SHARE_GROUPS: Refusal =
-    Refusal::with_text(ErrorCode::UnsupportedVersion, "this broker has no share groups yet");
+/// Reads `group:topic id:partition`; the group may have colons too.
+fn share_key(text: &str) -> Option<ShareKey> {
+    let (rest, partition) = text.rsplit_once(':')?;
+    let (group, topic) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
+    let partition = PartitionIndex::from_wire(partition.parse().ok()?)?;
+    Some(ShareKey { group: group.into(), topic: TopicId(topic.parse().ok()?), partition })
+}
 
 /// The endpoint of the leader of an internal topic's partition. If the topic does not exist, its creation is requested.
 fn leader_of(

@@ -83,6 +83,26 @@ fn broker(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
         | ApiKey::DescribeDelegationToken => tokens(parts, ctx, body),
         ApiKey::DescribeClientQuotas => serve(parts, ctx, body, api::client_quotas::handle),
         ApiKey::ListConfigResources => serve(parts, ctx, body, api::list_config_resources::handle),
+        _ => shares(parts, ctx, body),
+    }
+}
+
+/// Requests of share groups, and all that are forwarded.
+fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+    use api::share::{acknowledge, fetch, members, offsets, state};
+    match ctx.api {
+        ApiKey::ShareGroupHeartbeat => serve(parts, ctx, body, members::heartbeat),
+        ApiKey::ShareGroupDescribe => serve(parts, ctx, body, members::describe),
+        ApiKey::ShareFetch => serve(parts, ctx, body, fetch::handle),
+        ApiKey::ShareAcknowledge => serve(parts, ctx, body, acknowledge::handle),
+        ApiKey::InitializeShareGroupState => serve(parts, ctx, body, state::initialize),
+        ApiKey::ReadShareGroupState => serve(parts, ctx, body, state::read),
+        ApiKey::WriteShareGroupState => serve(parts, ctx, body, state::write),
+        ApiKey::DeleteShareGroupState => serve(parts, ctx, body, state::delete),
+        ApiKey::ReadShareGroupStateSummary => serve(parts, ctx, body, state::summarize),
+        ApiKey::DescribeShareGroupOffsets => serve(parts, ctx, body, offsets::describe),
+        ApiKey::AlterShareGroupOffsets => serve(parts, ctx, body, offsets::alter),
+        ApiKey::DeleteShareGroupOffsets => serve(parts, ctx, body, offsets::delete),
         _ => forwarded(parts, ctx, body),
     }
 }

@@ -11,6 +11,7 @@ use ottla_types::{Offset, PartitionIndex, Timestamp};
 use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
+use super::group_offsets::GroupOffsets;
 use super::partly;
 use super::topic::{existing, wanted_partitions};
 use crate::args::ConnectionArgs;
@@ -123,15 +124,15 @@ pub(crate) async fn run(
         GroupCommand::ResetOffsets(args) => reset(&admin, &args, terminal).await,
         GroupCommand::DeleteOffsets { group, topic, yes } => {
             terminal.confirm(yes, &format!("Delete the offsets of {group} in {topic}?"))?;
-            let offsets = admin.group_offsets(&group).await?;
-            let of_topic = offsets.keys().filter(|(name, _)| *name == topic);
+            let offsets = GroupOffsets::read(&admin, &group).await?;
+            let of_topic = offsets.at.keys().filter(|(name, _)| *name == topic);
             let indexes: Vec<_> = of_topic.map(|(_, index)| *index).collect();
             if indexes.is_empty() {
                 let message = format!("group {group} has no offsets in {topic}");
-                let topics = offsets.keys().map(|(name, _)| name.as_str());
+                let topics = offsets.at.keys().map(|(name, _)| name.as_str());
                 return Err(with_name(&topic, topics, Failure::new(Exit::NotFound, message)));
             }
-            admin.delete_group_offsets(&group, &topic, &indexes).await?;
+            offsets.delete(&admin, &group, &topic, &indexes).await?;
             terminal
                 .say(format!("{group}: {} in {topic} deleted", counted(indexes.len(), "offset")));
             Ok(Exit::Ok)
@@ -214,9 +215,11 @@ impl Render for Vec<Described> {
             if !group.offsets.is_empty() {
                 text.gap();
                 let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
-                let mut table = Table::new(&columns);
+                let of_share = ["topic", "partition", "start", "end", "lag"];
+                let columns = if group.protocol == "share" { &of_share[..] } else { &columns };
+                let mut table = Table::new(columns);
                 for row in &group.offsets {
-                    table.row([
+                    let cells = [
                         row.topic.clone(),
                         row.partition.to_string(),
                         maybe(row.committed),
@@ -224,7 +227,8 @@ impl Render for Vec<Described> {
                         maybe(row.lag),
                         maybe(row.client_id.clone()),
                         maybe(row.member.clone()),
-                    ]);
+                    ];
+                    table.row(cells.into_iter().take(columns.len()));
                 }
                 text.table(&table);
             }
@@ -253,8 +257,12 @@ async fn describe(admin: &Admin, ids: &[String], terminal: Terminal) -> Result<E
 }
 
 async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
-    let group = admin.describe_group(id).await?;
-    let committed = admin.group_offsets(id).await?;
+    let GroupOffsets { share, at: committed, lags } = GroupOffsets::read(admin, id).await?;
+    let is_share = share.is_some();
+    let group = match share {
+        Some(group) => group,
+        None => admin.describe_group(id).await?,
+    };
     // Before KIP-1043 a group that does not exist was described as dead.
     if group.state == "Dead" && committed.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("group {id} does not exist")));
@@ -276,15 +284,19 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
     let offsets: Vec<Progress> = keys
         .into_iter()
         .map(|key| {
-            let own = committed.get(key).map(|at| at.offset);
+            let own = committed.get(key).copied();
             let end = ends.get(key).copied().flatten();
-            let owner = owners.get(key);
+            // A partition of a share group has many members.
+            let owner = owners.get(key).filter(|_| !is_share);
             Progress {
                 topic: key.0.clone(),
                 partition: key.1.0,
                 committed: own.map(|offset| offset.0),
                 end: end.map(|offset| offset.0),
-                lag: own.zip(end).map(|(own, end)| end.since(own)),
+                lag: lags
+                    .get(key)
+                    .copied()
+                    .or_else(|| own.zip(end).map(|(own, end)| end.since(own))),
                 member: owner.map(|(member, _)| member.clone()),
                 client_id: owner.map(|(_, client)| client.clone()),
             }
@@ -361,7 +373,8 @@ impl Render for Moves {
 }
 
 async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let committed = admin.group_offsets(&args.group).await?;
+    let offsets = GroupOffsets::read(admin, &args.group).await?;
+    let committed = &offsets.at;
     let saved = match &args.from_file {
         Some(path) => saved(admin, path, &args.group, terminal).await?,
         None => Offsets::new(),
@@ -380,14 +393,14 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     }
     let mut targets = BTreeMap::new();
     for key in &partitions {
-        let own = committed.get(key).map(|at| at.offset);
+        let own = committed.get(key).copied();
         let saved = saved.get(key).map(|(offset, _)| *offset);
         targets.insert(key.clone(), target(admin, args, key, own, saved).await?);
     }
     let moves = targets.iter().map(|((topic, index), to)| Move {
         topic: topic.clone(),
         partition: index.0,
-        from: committed.get(&(topic.clone(), *index)).map(|at| at.offset.0),
+        from: committed.get(&(topic.clone(), *index)).map(|at| at.0),
         to: to.0,
     });
     let mut moves =
@@ -398,7 +411,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             terminal.print(&moves)?;
             terminal.confirm(false, &format!("Change the offsets of {} as shown?", args.group))?;
         }
-        admin.alter_group_offsets(&args.group, &targets).await?;
+        offsets.alter(admin, &args.group, &targets).await?;
         moves.applied = true;
         if !args.yes {
             return Ok(Exit::Ok);

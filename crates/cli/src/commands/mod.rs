@@ -10,6 +10,7 @@ pub(crate) mod doctor;
 pub(crate) mod generate;
 pub(crate) mod group;
 mod group_history;
+mod group_offsets;
 pub(crate) mod jmx;
 pub(crate) mod link_tools;
 pub(crate) mod load;

@@ -12,6 +12,7 @@ mod offsets;
 mod partitions;
 mod quotas;
 mod scram;
+mod share;
 mod topics;
 mod transactions;
 
@@ -40,6 +41,7 @@ pub use offsets::{OffsetAt, OffsetSpec};
 pub use partitions::{Election, PartitionOutcome, Reassignment, TopicPartition};
 pub use quotas::{ClientQuotas, QuotaMatch, QuotaType};
 pub use scram::{ScramAlteration, ScramCredential, ScramMechanism};
+pub use share::ShareOffset;
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{PartitionProducer, TransactionDescription, TransactionListing};
 

@@ -10,6 +10,7 @@ mod listeners;
 mod quotas;
 mod replication;
 mod security;
+mod share;
 mod topic;
 mod transaction;
 
@@ -28,6 +29,7 @@ pub use security::{
     AuthorizerConfig, ClientAuth, IssuerConfig, ListenerSecurity, SaslConfig, SecurityConfig,
     StoreConfig, TlsConfig, TokenConfig,
 };
+pub use share::{ShareConfig, ShareGroupConfig, ShareStart};
 pub use topic::{
     CleanupPolicy, Compression, Durability, ThrottledReplicas, TimestampType, TopicConfig,
     effective_topic_texts,
@@ -82,6 +84,8 @@ pub struct BrokerConfig {
     pub controller: ControllerConfig,
     /// Group coordinator.
     pub groups: GroupConfig,
+    /// Share groups.
+    pub shares: ShareConfig,
     /// Transactions.
     pub transactions: TransactionConfig,
     /// Idle time after which a producer's sequence state is forgotten.
@@ -351,6 +355,7 @@ impl BrokerConfig {
             },
             controller: ControllerConfig::read(r),
             groups: GroupConfig::read(r),
+            shares: ShareConfig::read(r),
             transactions: TransactionConfig::read(r),
             producer_id_expiration: r.millis("producer.id.expiration.ms"),
             telemetry_max_bytes: r.count("telemetry.max.bytes"),

@@ -19,36 +19,27 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Silence after which a member leaves the group."),
     int("share.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.share.assignment.interval.ms")])
-        .not_yet("share groups (KIP-932)")
         .doc("Shortest time between two assignments of this group."),
     string("share.auto.offset.reset").or("latest").check(Check::ShareOffsetReset)
-        .not_yet("share groups (KIP-932)")
         .doc("Where a share partition begins: earliest, latest, or by_duration: and an ISO 8601 duration."),
     int("share.delivery.count.limit").or("5").at_least(2)
         .from(&[same("group.share.delivery.count.limit")])
-        .not_yet("share groups (KIP-932)")
         .doc("How often a record is delivered before it is given up."),
     int("share.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.share.heartbeat.interval.ms")])
-        .not_yet("share groups (KIP-932)")
         .doc("Heartbeat interval given to members."),
     string("share.isolation.level").or("read_uncommitted").one_of(&["read_committed", "read_uncommitted"])
-        .not_yet("share groups (KIP-932)")
         .doc("Whether records of open or aborted transactions are delivered."),
     int("share.partition.max.record.locks").or("2000").at_least(100)
         .from(&[same("group.share.partition.max.record.locks")])
-        .not_yet("share groups (KIP-932)")
         .doc("Most locked records of one share partition."),
     int("share.record.lock.duration.ms").or("30000").at_least(1000)
         .from(&[same("group.share.record.lock.duration.ms")])
-        .not_yet("share groups (KIP-932)")
         .doc("How long a delivered record stays locked for its consumer."),
     boolean("share.renew.acknowledge.enable").or("true")
-        .not_yet("share groups (KIP-932)")
         .doc("Let consumers prolong the lock of a record."),
     int("share.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.share.session.timeout.ms")])
-        .not_yet("share groups (KIP-932)")
         .doc("Silence after which a member leaves the group."),
     int("streams.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.streams.assignment.interval.ms")])

@@ -36,6 +36,7 @@ public final class Driver {
         new Bank(bootstrap).register(commands);
         new Streams(bootstrap).register(commands);
         new Members(bootstrap).register(commands);
+        new Queues(bootstrap).register(commands);
         new Load(bootstrap).register(commands);
         new Steady(bootstrap).register(commands);
         new AdminCalls(bootstrap).register(commands);

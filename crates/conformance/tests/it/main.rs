@@ -38,6 +38,7 @@ mod new_leaders;
 mod observers;
 mod produce_consume;
 mod promises;
+mod queues;
 mod quotas;
 mod readme;
 mod rights;

@@ -90,7 +90,9 @@ struct Surface {
 impl Surface {
     fn of(binary: PathBuf) -> Result<BTreeSet<String>> {
         let http = format!("127.0.0.1:{}", free_port()?);
-        let mut node = Node::prepare(NodeOptions::default().with("ottla.http.listener", &http))?;
+        // A key without effect gives `config check` a notice.
+        let options = NodeOptions::default().with("share.coordinator.threads", "2");
+        let mut node = Node::prepare(options.with("ottla.http.listener", &http))?;
         node.use_program(Some(binary.clone()));
         node.format(Kind::Ottla)?;
         node.start_as(Kind::Ottla)?;

@@ -23,23 +23,11 @@ const REASONS: &[(&str, &str)] = &[
     ("@Vote", OWN_QUORUM),
     ("@BeginQuorumEpoch", OWN_QUORUM),
     ("@EndQuorumEpoch", OWN_QUORUM),
-    ("ShareGroupHeartbeat", NOT_YET),
-    ("ShareGroupDescribe", NOT_YET),
-    ("ShareFetch", NOT_YET),
-    ("ShareAcknowledge", NOT_YET),
-    ("InitializeShareGroupState", NOT_YET),
-    ("ReadShareGroupState ", NOT_YET),
-    ("WriteShareGroupState", NOT_YET),
-    ("DeleteShareGroupState", NOT_YET),
-    ("ReadShareGroupStateSummary", NOT_YET),
-    ("DescribeShareGroupOffsets", NOT_YET),
-    ("AlterShareGroupOffsets", NOT_YET),
-    ("DeleteShareGroupOffsets", NOT_YET),
     ("StreamsGroupHeartbeat", NOT_YET),
     ("StreamsGroupDescribe", NOT_YET),
 ];
 const OWN_QUORUM: &str = "controllers of one quorum have messages of their own";
-const NOT_YET: &str = "share groups and streams groups come later, so the connection is closed";
+const NOT_YET: &str = "streams groups come later, so the connection is closed";
 
 /// Who asks: a client without a login, a user without rights, one with those that the API needs, one that has them and is
 /// denied them too, a super user, and a broker at the listener for brokers. The third and the fourth are others for each
@@ -133,6 +121,8 @@ fn ask_all(kind: Kind, rows: &[Row]) -> Result<Vec<Cell>> {
     let ask = "DescribeAcls 3 {\"resourceTypeFilter\": 1, \"patternTypeFilter\": 1, \"resourceNameFilter\": null, \
                \"principalFilter\": null, \"hostFilter\": null, \"operation\": 1, \"permissionType\": 1}";
     run(&mut side, &format!("{ask}\n  until errorCode = 0\n@{ask}\n  until errorCode = 0"))?;
+    side.change_client(entrance(users, "root"), false)?;
+    run(&mut side, SHARE_GROUP).with_context(|| node.tail())?;
     let mut cells = Vec::new();
     for row in rows {
         for client in CLIENTS {
@@ -210,9 +200,12 @@ fn options(rows: usize) -> NodeOptions {
         .with("offsets.topic.num.partitions", "1")
         .with("share.coordinator.state.topic.num.partitions", "1")
         .with("group.consumer.assignment.interval.ms", "0")
+        .with("group.share.assignment.interval.ms", "0")
         // Members send one heartbeat only.
         .with("group.consumer.max.session.timeout.ms", "600000")
         .with("group.consumer.session.timeout.ms", "600000")
+        .with("group.share.max.session.timeout.ms", "600000")
+        .with("group.share.session.timeout.ms", "600000")
 }
 
 /// The ACLs of all rows, those of brokers, and the one that says that all are in force.
@@ -279,6 +272,14 @@ fn preparation() -> String {
     }
     lines.join("\n") + "\n" + MEMBER_AND_TOKEN
 }
+
+/// A share group whose state is initialized, for which the broker needs its own ACL.
+const SHARE_GROUP: &str = r#"
+ShareGroupHeartbeat 1 {"groupId": "share", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
+  until errorCode = 0
+DescribeShareGroupOffsets 0 {"groups": [{"groupId": "share", "topics": null}]}
+  until groups[0].topics[0].topicName = "t"
+"#;
 
 /// A member of a consumer group that has a partition, and a token whose owner has no other.
 const MEMBER_AND_TOKEN: &str = r#"

@@ -54,7 +54,7 @@ impl<K: Kind> Shard<K> {
         self.partition.topic_id()
     }
 
-    pub(super) fn partition(&self) -> &Arc<Partition> {
+    pub(crate) fn partition(&self) -> &Arc<Partition> {
         &self.partition
     }
 

@@ -28,6 +28,10 @@ pub struct GroupFigures {
     pub consumer_reconciling: usize,
     /// Consumer groups whose members have their partitions.
     pub consumer_stable: usize,
+    /// Share groups without members.
+    pub share_empty: usize,
+    /// Share groups with members.
+    pub share_stable: usize,
     /// Committed offsets.
     pub offsets: usize,
     /// Counted since the start, including shards that are closed now.
@@ -63,6 +67,8 @@ impl GroupFigures {
         self.consumer_assigning += stats.consumer_groups_assigning;
         self.consumer_reconciling += stats.consumer_groups_reconciling;
         self.consumer_stable += stats.consumer_groups_stable;
+        self.share_empty += stats.share_groups_empty;
+        self.share_stable += stats.share_groups_stable;
         self.offsets += stats.offsets;
         self.count(&stats.counters);
     }

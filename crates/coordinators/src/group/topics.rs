@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use ottla_config::{Bounded, ConsumerGroups};
+use ottla_config::{Bounded, ConsumerGroups, ShareGroupConfig};
 use ottla_group::{ConsumerTimes, GroupId, Topic, TopicInfo, Topics};
 use ottla_links::SharedImage;
 use ottla_metadata::{ClusterImage, ConfigKind, ImageDelta};
@@ -80,4 +80,9 @@ pub(super) fn own_times(
         (GroupId::from(resource.name.as_str()), times)
     });
     times.collect()
+}
+
+pub(super) fn share_times(config: &ShareGroupConfig) -> ConsumerTimes {
+    let ShareGroupConfig { session_timeout, heartbeat_interval, assignment_interval, .. } = *config;
+    ConsumerTimes { session_timeout, heartbeat_interval, assignment_interval }
 }

@@ -21,7 +21,7 @@ impl GroupShard {
     pub(super) fn describe(&self, id: GroupId) -> DescribedGroup {
         match self.groups.shown(&id) {
             Some(Group::Classic(group)) => describe_classic(id, group),
-            Some(Group::Consumer(_) | Group::Foreign(_)) => {
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => {
                 let message = format!("Group {id} is not a classic group.");
                 not_described(id, message)
             }
@@ -70,8 +70,11 @@ impl GroupShard {
         match self.groups.get(id) {
             None => Err(GroupError::GroupIdNotFound),
             Some(Group::Consumer(group)) if group.is_empty() => Ok(()),
+            Some(Group::Share(group)) if group.is_empty() && !group.has_state() => Ok(()),
             Some(Group::Foreign(group)) if group.is_empty() => Ok(()),
-            Some(Group::Consumer(_) | Group::Foreign(_)) => Err(GroupError::NonEmptyGroup),
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => {
+                Err(GroupError::NonEmptyGroup)
+            }
             Some(Group::Classic(group)) => match group.state() {
                 State::Empty => Ok(()),
                 State::Dead => Err(GroupError::GroupIdNotFound),
@@ -145,6 +148,12 @@ fn listed(id: &GroupId, group: &Group) -> ListedGroup {
             protocol_type: ProtocolType::from(crate::subscription::CONSUMER),
             state: group.state(),
             kind: GroupKind::Consumer,
+        },
+        Group::Share(group) => ListedGroup {
+            group: id.clone(),
+            protocol_type: ProtocolType::from("share"),
+            state: group.state(),
+            kind: GroupKind::Share,
         },
         Group::Foreign(group) => ListedGroup {
             group: id.clone(),

@@ -77,7 +77,7 @@ impl GroupShard {
         match op {
             // A consumer group has only one view; responses about it wait for its uncommitted
             // records.
-            Op::Consumer { .. } => {}
+            Op::Consumer { .. } | Op::Share { .. } => {}
             Op::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);
             }
@@ -95,6 +95,7 @@ impl GroupShard {
     fn undo(&mut self, now: Now, op: Op, error: GroupError) {
         match op {
             Op::Consumer { group, undo } => self.undo_consumer(now, &group, undo),
+            Op::Share { group, undo } => self.undo_share(now, &group, *undo),
             Op::Offset { group, topic, partition } => self.offsets.undo(&group, &topic, partition),
             Op::Held { producer, key, before } => self.offsets.undo_hold(producer, key, before),
             // It takes effect only when it is committed, so there is nothing to undo.
@@ -106,6 +107,7 @@ impl GroupShard {
                         group.watched()
                     }
                     Group::Consumer(group) => group.members().map(|(id, _)| id.clone()).collect(),
+                    Group::Share(group) => group.members.into_keys().collect(),
                     Group::Foreign(_) => Vec::new(),
                 };
                 self.forget_timers(&id, watched);

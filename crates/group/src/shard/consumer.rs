@@ -120,7 +120,7 @@ impl GroupShard {
                 let converted = convert(group, &self.fx.config, &*self.topics.now)?;
                 (converted.rehearsed(id), Some(converted))
             }
-            Some(Group::Classic(_) | Group::Foreign(_)) => {
+            Some(Group::Classic(_) | Group::Share(_) | Group::Foreign(_)) => {
                 return Err(not_found(format!("Group {id} is not a consumer group.")));
             }
         };
@@ -260,7 +260,7 @@ impl GroupShard {
             Some(Group::Classic(group)) if group.is_simple() && live => {}
             None if live => {}
             Some(Group::Classic(_)) | None => return,
-            Some(Group::Foreign(_)) => {
+            Some(Group::Share(_) | Group::Foreign(_)) => {
                 self.fx.counters.skipped_records += 1;
                 return;
             }

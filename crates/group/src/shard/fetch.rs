@@ -45,7 +45,7 @@ impl GroupShard {
         match group {
             None => false,
             Some(Group::Classic(group)) => !matches!(group.state(), State::Dead),
-            Some(Group::Consumer(_) | Group::Foreign(_)) => true,
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => true,
         }
     }
 

@@ -56,6 +56,7 @@ impl GroupShard {
                 }
             }
             Replayed::Consumer { group, change } => self.apply_consumer(&group, change),
+            Replayed::Share { group, change } => self.apply_share(&group, change),
             Replayed::Foreign { group, record: id } => {
                 self.fx.counters.skipped_records += 1;
                 if let Some(key) = &record.key {
@@ -79,7 +80,7 @@ impl GroupShard {
             Some(Group::Foreign(group)) if group.kind == record.kind => Some(group),
             // In a compacted log, offsets may come before the group.
             Some(Group::Classic(group)) if !group.is_simple() => return,
-            Some(Group::Consumer(_)) => return,
+            Some(Group::Consumer(_) | Group::Share(_)) => return,
             _ if !live => return,
             _ => None,
         };
@@ -131,6 +132,7 @@ impl GroupShard {
             }
         }
         self.consumers_loaded(now);
+        self.shares_loaded(now);
         self.schedule_retention(now);
         let deleted = std::mem::take(&mut self.deleted);
         self.topics_deleted(&deleted);

@@ -42,6 +42,9 @@ impl GroupShard {
                 let joined = self.join_consumer(now, request, token);
                 return joined.map_err(|error| (MemberId::default(), error));
             }
+            Some(Group::Share(_)) => {
+                return Err((MemberId::default(), GroupError::InconsistentGroupProtocol));
+            }
             Some(Group::Foreign(group)) if !group.is_empty() => {
                 return Err((MemberId::default(), GroupError::InconsistentGroupProtocol));
             }
@@ -101,6 +104,10 @@ impl GroupShard {
                 records.extend(group.tombstones());
                 group.members().map(|(id, _)| id.clone()).collect()
             }
+            Some(Group::Share(group)) => {
+                records.extend(group.tombstones());
+                Vec::new()
+            }
             Some(Group::Foreign(group)) => {
                 let tombstone =
                     |key: &bytes::Bytes| crate::api::Record { key: key.clone(), value: None };
@@ -135,7 +142,7 @@ impl GroupShard {
         match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.sync(&mut self.fx, request, token),
             Some(Group::Consumer(_)) => self.sync_consumer(now, &request, token),
-            Some(Group::Foreign(_)) | None => {
+            Some(Group::Share(_) | Group::Foreign(_)) | None => {
                 self.fx.refuse_sync(token, GroupError::UnknownMemberId)
             }
         }

@@ -137,6 +137,7 @@ impl GroupShard {
             Some(Group::Consumer(group)) => {
                 group.check_commit(request, transactional).map(|()| false)
             }
+            Some(Group::Share(_)) => Err(GroupError::GroupIdNotFound),
             Some(Group::Foreign(group)) if group.is_empty() && generation.is_none() => Ok(false),
             Some(Group::Foreign(_)) => Err(GroupError::UnknownMemberId),
             Some(Group::Classic(group)) => {
@@ -197,6 +198,7 @@ impl GroupShard {
         }
         match self.groups.get(id) {
             None => Err(GroupError::GroupIdNotFound),
+            Some(Group::Share(_)) => Err(GroupError::GroupIdNotFound),
             Some(Group::Consumer(_) | Group::Foreign(_)) => Ok(()),
             Some(Group::Classic(group)) => match group.state() {
                 State::Dead => Err(GroupError::GroupIdNotFound),
@@ -213,6 +215,7 @@ impl GroupShard {
             Some(Group::Classic(group)) => group.is_subscribed_to(topic),
             Some(Group::Consumer(group)) => group.is_subscribed_to(topic),
             // The subscriptions of its members cannot be read, so their offsets are not deleted.
+            Some(Group::Share(_)) => false,
             Some(Group::Foreign(group)) => !group.is_empty(),
         }
     }

@@ -59,6 +59,8 @@ impl GroupShard {
                 matches!(group.state(), State::Empty) && !group.has_pending_joins()
             }
             Group::Consumer(group) => group.is_empty(),
+            // A queue keeps its place for as long as it is not deleted.
+            Group::Share(_) => false,
             Group::Foreign(group) => group.is_empty(),
         };
         let (mut records, mut ops) = (Vec::new(), Vec::new());
@@ -90,7 +92,7 @@ impl GroupShard {
 fn began(group: &Group) -> Option<Began> {
     let group: &ClassicGroup = match group {
         Group::Classic(group) => group,
-        Group::Consumer(_) => return Some(Began::AtCommit),
+        Group::Consumer(_) | Group::Share(_) => return Some(Began::AtCommit),
         // Its subscriptions cannot be read, so offsets expire only if it has no members.
         Group::Foreign(group) => return group.is_empty().then_some(Began::AtCommit),
     };
@@ -111,6 +113,7 @@ fn is_subscribed(group: &Group, topic: &str) -> bool {
     match group {
         Group::Classic(group) => group.is_subscribed_to(topic),
         Group::Consumer(group) => group.is_subscribed_to(topic),
+        Group::Share(_) => false,
         Group::Foreign(group) => !group.is_empty(),
     }
 }

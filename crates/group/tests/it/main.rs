@@ -15,6 +15,7 @@ mod migration;
 mod model;
 mod parse;
 mod script;
+mod share;
 mod show;
 mod transactions;
 

@@ -40,7 +40,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("offsets-decoder", "The records are those of __consumer_offsets."),
     flag("print-data-log", "Shows keys and values too; so do the decoders."),
     flag("remote-log-metadata-decoder", "Not available: there is no tiered storage."),
-    flag("share-group-state-decoder", "Not available: there are no share groups."),
+    flag("share-group-state-decoder", "The records are those of __share_group_state."),
     flag("skip-record-metadata", "Shows of records only keys and values."),
     flag("transaction-log-decoder", "The records are those of __transaction_state."),
     OptionSpec {
@@ -61,8 +61,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     help_or_version(&options, ABOUT)?;
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
-    let absent = ["share-group-state-decoder", "remote-log-metadata-decoder"];
-    if let Some(name) = options.any_of(&absent) {
+    if let Some(name) = options.any_of(&["remote-log-metadata-decoder"]) {
         return Err(EarlyExit::stderr(format!(
             "--{name} is not available: a log of this broker has no such records"
         )));

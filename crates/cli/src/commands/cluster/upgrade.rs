@@ -244,7 +244,7 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
             Feature::Transaction => "transactions that cannot hang (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
             Feature::EligibleLeaderReplicas => "safe leaders after unclean stops (KIP-966)",
-            Feature::Share => "share groups, on Kafka's brokers only",
+            Feature::Share => "share groups",
             Feature::Streams => "streams groups, on Kafka's brokers only",
         };
         all.push(change(feature.name(), feature.default_level(release), effect.to_owned(), false));

@@ -178,6 +178,8 @@ min.insync.replicas={safe}
 offsets.topic.replication.factor={copies}
 transaction.state.log.replication.factor={copies}
 transaction.state.log.min.isr={safe}
+share.coordinator.state.topic.replication.factor={copies}
+share.coordinator.state.topic.min.isr={safe}
 
 # What protects it. A node that has a file already needs only this part, and the names of its listeners in it.
 listener.security.protocol.map=CLIENTS:SASL_SSL,CONTROLLER:SASL_SSL

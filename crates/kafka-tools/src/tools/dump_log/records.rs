@@ -51,12 +51,18 @@ impl DumpOptions {
     /// The settings of the options.
     pub(super) fn of(options: &Options) -> ToolResult<Self> {
         let decoders = ["key-decoder-class", "value-decoder-class"];
-        let special = ["offsets-decoder", "transaction-log-decoder", "cluster-metadata-decoder"];
+        let special = [
+            "offsets-decoder",
+            "transaction-log-decoder",
+            "cluster-metadata-decoder",
+            "share-group-state-decoder",
+        ];
         let contents = options.has("print-data-log")
             || options.any_of(&decoders).or_else(|| options.any_of(&special)).is_some();
         let parser = match options.any_of(&special) {
             Some("offsets-decoder") => Parser::Coordinator(&GROUP_RECORDS),
             Some("transaction-log-decoder") => Parser::Coordinator(&TRANSACTION_RECORDS),
+            Some("share-group-state-decoder") => Parser::Coordinator(&SHARE_RECORDS),
             Some(_) => Parser::Metadata,
             None => {
                 let decoder = |name| {
@@ -110,6 +116,7 @@ static METADATA_RECORDS: Table = Table::new(ottla_metadata::SCHEMA);
 static CONTROL_RECORDS: Table = Table::new(ottla_record::SCHEMA);
 static GROUP_RECORDS: Table = Table::new(ottla_group::SCHEMA);
 static TRANSACTION_RECORDS: Table = Table::new(ottla_txn::SCHEMA);
+static SHARE_RECORDS: Table = Table::new(ottla_share::SCHEMA);
 /// Subscriptions and assignments of consumers, which are inside the records of groups.
 static CONSUMER_DATA: Table = Table::new(ottla_protocol::DATA_SCHEMA);
 

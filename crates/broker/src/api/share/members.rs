@@ -1,0 +1,170 @@
+//! ShareGroupHeartbeat (76) and ShareGroupDescribe (77).
+
+use std::sync::Arc;
+
+use ottla_codec::Str;
+use ottla_group::{
+    ConsumerAssignment, ConsumerMember, Epoch, GroupId, ShareHeartbeat, ShareRequest,
+    ShareResponse, StateWork,
+};
+use ottla_partitions::Refusal;
+use ottla_protocol::share_group_describe_response::{self as described, DescribedGroup};
+use ottla_protocol::share_group_heartbeat_response::{Assignment, TopicPartitions};
+use ottla_protocol::{
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
+};
+use ottla_types::{ErrorCode, PartitionIndex};
+
+use super::{check_group, check_member, millis, need_topic, refused};
+use crate::parts::Parts;
+use crate::request::{Reply, RequestContext};
+
+pub(crate) fn heartbeat(
+    parts: &Arc<Parts>,
+    ctx: &RequestContext,
+    request: ShareGroupHeartbeatRequest,
+) -> Reply<ShareGroupHeartbeatResponse> {
+    if let Err(refusal) = check(parts, ctx, &request) {
+        return Reply::Now(refused!(ShareGroupHeartbeatResponse, refusal));
+    }
+    let beat = ShareHeartbeat {
+        member: request.member_id.as_str().into(),
+        epoch: Epoch(request.member_epoch),
+        rack: request.rack_id.map(|rack| rack.to_string()),
+        topics: request
+            .subscribed_topic_names
+            .map(|all| all.iter().map(|it| it.as_str().into()).collect()),
+        client_id: ctx.client().to_owned(),
+        client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
+    };
+    let (parts, group) = (parts.clone(), GroupId::from(&*request.group_id));
+    let answer =
+        parts.coordinators.groups.ask_share(&group, ShareRequest::Heartbeat(Box::new(beat)));
+    Reply::later(async move {
+        let (beat, work) = match answer.await {
+            Ok(ShareResponse::Heartbeat(beat, work)) => (beat, work),
+            Ok(_) => unreachable!("a heartbeat was asked"),
+            Err(refusal) => return refused!(ShareGroupHeartbeatResponse, refusal),
+        };
+        if !work.partitions.is_empty() {
+            tokio::spawn(initialize(parts, group, work));
+        }
+        let topic = |(id, partitions): (ottla_types::TopicId, Vec<_>)| TopicPartitions {
+            topic_id: id.0,
+            partitions: wire(partitions),
+        };
+        ShareGroupHeartbeatResponse {
+            member_id: Some(Str::from(beat.member.as_str())),
+            member_epoch: beat.epoch.0,
+            heartbeat_interval_ms: beat.interval.map_or(0, millis),
+            assignment: beat
+                .assignment
+                .map(|all| Assignment { topic_partitions: all.into_iter().map(topic).collect() }),
+            ..Default::default()
+        }
+    })
+}
+
+fn check(
+    parts: &Parts,
+    ctx: &RequestContext,
+    request: &ShareGroupHeartbeatRequest,
+) -> Result<(), Refusal> {
+    check_group(parts, ctx, &request.group_id)?;
+    check_member(&request.member_id)?;
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    let has_topics = topics.clone().next().is_some();
+    topics.try_for_each(|topic| ctx.check_topic(topic))?;
+    let mistake = match request.member_epoch {
+        _ if request.member_id.trim().is_empty() => "MemberId can't be empty.",
+        _ if request.group_id.trim().is_empty() => "GroupId can't be empty.",
+        _ if request.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) => {
+            "RackId can't be empty."
+        }
+        0 if !has_topics => "SubscribedTopicNames must be set in first request.",
+        epoch if epoch < -1 => "MemberEpoch is invalid.",
+        _ => return Ok(()),
+    };
+    Err(Refusal::with_text(ErrorCode::InvalidRequest, mistake))
+}
+
+/// The next heartbeat tries again what fails here.
+async fn initialize(parts: Arc<Parts>, group: GroupId, work: StateWork) {
+    need_topic(&parts);
+    let failed = parts.coordinators.shares.initialize(&group, work, |_, _| None).await;
+    if let Some((.., refusal)) = failed.iter().flatten().next() {
+        let (code, why) = (refusal.code, refusal.text());
+        tracing::warn!(%group, %code, why, "partitions of a share group have no state yet, and are not assigned");
+    }
+}
+
+pub(crate) fn describe(
+    parts: &Arc<Parts>,
+    ctx: &RequestContext,
+    request: ShareGroupDescribeRequest,
+) -> Reply<ShareGroupDescribeResponse> {
+    let (parts, ctx) = (parts.clone(), ctx.clone());
+    Reply::later(async move {
+        let mut groups = Vec::new();
+        for group_id in request.group_ids {
+            let mut group = describe_one(&parts, &ctx, &group_id)
+                .await
+                .unwrap_or_else(|it| refused!(DescribedGroup, it));
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = ctx.group_operations(&group_id);
+            }
+            groups.push(DescribedGroup { group_id, ..group });
+        }
+        ShareGroupDescribeResponse { groups, ..Default::default() }
+    })
+}
+
+async fn describe_one(
+    parts: &Parts,
+    ctx: &RequestContext,
+    id: &str,
+) -> Result<DescribedGroup, Refusal> {
+    check_group(parts, ctx, id)?;
+    let ShareResponse::Described(group) =
+        parts.coordinators.groups.ask_share(&id.into(), ShareRequest::Describe).await?
+    else {
+        unreachable!("a description was asked")
+    };
+    group
+        .members
+        .iter()
+        .flat_map(|it| &it.assignment)
+        .try_for_each(|it| ctx.check_topic(&it.topic))?;
+    Ok(DescribedGroup {
+        group_state: Str::from_static(group.state),
+        group_epoch: group.epoch.0,
+        assignment_epoch: group.assignment_epoch.0,
+        assignor_name: Str::from(group.assignor),
+        members: group.members.into_iter().map(member).collect(),
+        ..Default::default()
+    })
+}
+
+fn member(member: ConsumerMember) -> described::Member {
+    let topic = |it: ConsumerAssignment| described::TopicPartitions {
+        topic_id: it.topic_id.0,
+        topic_name: Str::from(it.topic.as_str()),
+        partitions: wire(it.partitions),
+    };
+    described::Member {
+        member_id: Str::from(member.member.as_str()),
+        rack_id: member.rack.map(Str::from),
+        member_epoch: member.epoch.0,
+        client_id: Str::from(member.client_id),
+        client_host: Str::from(member.client_host),
+        subscribed_topic_names: member.topics.iter().map(|it| Str::from(it.as_str())).collect(),
+        assignment: described::Assignment {
+            topic_partitions: member.assignment.into_iter().map(topic).collect(),
+        },
+    }
+}
+
+fn wire(partitions: Vec<PartitionIndex>) -> Vec<i32> {
+    partitions.into_iter().map(PartitionIndex::to_wire).collect()
+}

@@ -1,0 +1,309 @@
+//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92), at the group's
+//! coordinator, which asks the share coordinators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_codec::Str;
+use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
+use ottla_partitions::Refusal;
+use ottla_protocol::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
+};
+use ottla_protocol::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
+use ottla_protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use ottla_protocol::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic,
+};
+use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::*;
+use ottla_share::{Ask, Stored};
+use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
+
+use super::{check_group, need_topic, refused, told};
+use crate::parts::Parts;
+use crate::request::{Reply, RequestContext};
+
+type Key = (TopicId, PartitionIndex);
+
+/// The id of a topic that exists and that the client has the right to.
+fn find_topic(parts: &Parts, ctx: &RequestContext, name: &str) -> Result<TopicId, Refusal> {
+    ctx.check_topic(name)?;
+    Ok(parts.node.image.load().topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.id)
+}
+
+fn find_partition(
+    parts: &Parts,
+    topic: &Result<TopicId, Refusal>,
+    index: i32,
+) -> Result<Key, Refusal> {
+    let (topic, image) = (topic.clone()?, parts.node.image.load());
+    let exists =
+        |index: &_| image.topic_by_id(topic).is_some_and(|it| it.partitions.contains_key(index));
+    Ok((
+        topic,
+        PartitionIndex::from_wire(index)
+            .filter(exists)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?,
+    ))
+}
+
+fn set_of(keys: impl Iterator<Item = Key>) -> PartitionSet {
+    let mut set = PartitionSet::new();
+    for (topic, index) in keys {
+        set.entry(topic).or_default().insert(index);
+    }
+    set
+}
+
+async fn work(parts: &Parts, group: &GroupId, request: ShareRequest) -> Result<StateWork, Refusal> {
+    match parts.coordinators.groups.ask_share(group, request).await? {
+        ShareResponse::Work(work) => Ok(work),
+        _ => unreachable!("work was asked for"),
+    }
+}
+
+pub(crate) fn describe(
+    parts: &Arc<Parts>,
+    ctx: &RequestContext,
+    request: DescribeShareGroupOffsetsRequest,
+) -> Reply<DescribeShareGroupOffsetsResponse> {
+    let (parts, ctx) = (parts.clone(), ctx.clone());
+    Reply::later(async move {
+        let mut groups = Vec::new();
+        for group in request.groups {
+            let topics = describe_group(&parts, &ctx, &group).await;
+            let ((error_code, error_message), group_id) = (told(&topics), group.group_id);
+            groups.push(DescribeShareGroupOffsetsResponseGroup {
+                group_id,
+                topics: topics.unwrap_or_default(),
+                error_code,
+                error_message,
+            });
+        }
+        DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+    })
+}
+
+async fn describe_group(
+    parts: &Parts,
+    ctx: &RequestContext,
+    group: &DescribeShareGroupOffsetsRequestGroup,
+) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Refusal> {
+    check_group(parts, ctx, &group.group_id)?;
+    let known = match work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions).await {
+        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
+        found => found?.partitions,
+    };
+    let named: Vec<(Str, Vec<i32>)> = match &group.topics {
+        Some(topics) => {
+            topics.iter().map(|it| (it.topic_name.clone(), it.partitions.clone())).collect()
+        }
+        None => Vec::from_iter(known.iter().filter_map(|(id, indexes)| {
+            let name = Str::from(parts.node.image.load().topic_by_id(*id)?.name.as_str());
+            ctx.check_topic(&name)
+                .ok()
+                .map(|()| (name, indexes.iter().map(|it| it.to_wire()).collect()))
+        })),
+    };
+    let named = Vec::from_iter(
+        named.into_iter().map(|(name, indexes)| (find_topic(parts, ctx, &name), name, indexes)),
+    );
+    let keys = named.iter().flat_map(|(id, _, all)| {
+        all.iter().filter_map(|index| find_partition(parts, id, *index).ok())
+    });
+    let asked =
+        set_of(keys.filter(|(id, index)| known.get(id).is_some_and(|all| all.contains(index))));
+    let states = parts
+        .coordinators
+        .shares
+        .store
+        .call_all(&group.group_id, &asked, |_, _| Ask::Summarize)
+        .await;
+    let states: BTreeMap<_, _> =
+        states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();
+    let ends = log_ends(parts, &asked).await;
+    let topics = named.into_iter().map(|(id, topic_name, indexes)| {
+        let partition = |partition_index| {
+            let key = find_partition(parts, &id, partition_index);
+            // As in Kafka, a partition that does not exist has no offset, and no error.
+            let state = match &key {
+                Err(refusal) if refusal.code == ErrorCode::TopicAuthorizationFailed => {
+                    Err(refusal.clone())
+                }
+                key => key
+                    .as_ref()
+                    .ok()
+                    .and_then(|key| states.get(key).cloned())
+                    .unwrap_or_else(|| Ok(Stored::default())),
+            };
+            described(partition_index, state, key.ok().and_then(|key| ends.get(&key).copied()))
+        };
+        let partitions = indexes.into_iter().map(partition).collect();
+        DescribeShareGroupOffsetsResponseTopic {
+            topic_name,
+            topic_id: id.unwrap_or_default().0,
+            partitions,
+        }
+    });
+    Ok(topics.collect())
+}
+
+/// The lag is what lies between start offset and `end` and has not been delivered to its end.
+fn described(
+    partition_index: i32,
+    state: Result<Stored, Refusal>,
+    end: Option<Offset>,
+) -> DescribeShareGroupOffsetsResponsePartition {
+    let ((error_code, error_message), state) = (told(&state), state.unwrap_or_default());
+    let delivered = state
+        .records
+        .start
+        .zip(state.records.complete)
+        .map(|(start, more)| start.plus(more.into()));
+    let lag = end.zip(delivered).map(|(end, to)| end.to_wire() - to.to_wire());
+    DescribeShareGroupOffsetsResponsePartition {
+        partition_index,
+        start_offset: Offset::option_to_wire(state.records.start),
+        leader_epoch: state.leader_epoch.to_wire(),
+        lag: lag.map_or(-1, |lag| lag.max(0)),
+        error_code,
+        error_message,
+    }
+}
+
+/// The high watermarks of these partitions, as far as their leaders answer.
+async fn log_ends(parts: &Parts, partitions: &PartitionSet) -> BTreeMap<Key, Offset> {
+    let mut requests: BTreeMap<(NodeId, TopicId), ListOffsetsTopic> = BTreeMap::new();
+    for (id, indexes) in partitions {
+        let image = parts.node.image.load();
+        let Some(topic) = image.topic_by_id(*id) else { continue };
+        for (index, leader) in
+            indexes.iter().filter_map(|index| Some((index, topic.partitions.get(index)?.leader?)))
+        {
+            let asked = requests.entry((leader, *id)).or_default();
+            asked.name = Str::from(topic.name.as_str());
+            asked.partitions.push(ListOffsetsPartition {
+                partition_index: index.to_wire(),
+                timestamp: -1,
+                ..Default::default()
+            });
+        }
+    }
+    let mut ends = BTreeMap::new();
+    for ((leader, id), topic) in requests {
+        let request =
+            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        let response = parts.coordinators.shares.store.links().send(leader, &request).await;
+        for it in response.into_iter().flat_map(|it| it.topics).flat_map(|it| it.partitions) {
+            let key = PartitionIndex::from_wire(it.partition_index).map(|index| (id, index));
+            ends.extend(key.zip(Offset::from_wire(it.offset)));
+        }
+    }
+    ends
+}
+
+pub(crate) fn alter(
+    parts: &Arc<Parts>,
+    ctx: &RequestContext,
+    request: AlterShareGroupOffsetsRequest,
+) -> Reply<AlterShareGroupOffsetsResponse> {
+    let (parts, ctx) = (parts.clone(), ctx.clone());
+    Reply::later(async move {
+        match reset(&parts, &ctx, request).await {
+            Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
+            Err(refusal) => refused!(AlterShareGroupOffsetsResponse, refusal),
+        }
+    })
+}
+
+async fn reset(
+    parts: &Parts,
+    ctx: &RequestContext,
+    request: AlterShareGroupOffsetsRequest,
+) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Refusal> {
+    check_group(parts, ctx, &request.group_id)?;
+    let topics = Vec::from_iter(
+        request.topics.into_iter().map(|it| (find_topic(parts, ctx, &it.topic_name), it)),
+    );
+    let mut starts = BTreeMap::new();
+    for (id, topic) in &topics {
+        let all = topic.partitions.iter();
+        starts.extend(all.filter_map(|it| {
+            Some((
+                find_partition(parts, id, it.partition_index).ok()?,
+                Offset::from_wire(it.start_offset),
+            ))
+        }));
+    }
+    let group = GroupId::from(&*request.group_id);
+    let work = work(parts, &group, ShareRequest::Reset(set_of(starts.keys().copied()))).await?;
+    need_topic(parts);
+    let failed = parts
+        .coordinators
+        .shares
+        .initialize(&group, work, |id, index| *starts.get(&(id, index))?)
+        .await?;
+    let failed: BTreeMap<_, _> =
+        failed.into_iter().map(|(id, index, refusal)| ((id, index), refusal)).collect();
+    let topics = topics.into_iter().map(|(id, topic)| {
+        let partitions = Vec::from_iter(topic.partitions.iter().map(|it| {
+            let key = find_partition(parts, &id, it.partition_index);
+            let (error_code, error_message) =
+                told(&key.and_then(|key| failed.get(&key).cloned().map_or(Ok(()), Err)));
+            AlterShareGroupOffsetsResponsePartition {
+                partition_index: it.partition_index,
+                error_code,
+                error_message,
+            }
+        }));
+        AlterShareGroupOffsetsResponseTopic {
+            topic_name: topic.topic_name,
+            topic_id: id.unwrap_or_default().0,
+            partitions,
+        }
+    });
+    Ok(topics.collect())
+}
+
+pub(crate) fn delete(
+    parts: &Arc<Parts>,
+    ctx: &RequestContext,
+    request: DeleteShareGroupOffsetsRequest,
+) -> Reply<DeleteShareGroupOffsetsResponse> {
+    if let Err(refusal) = check_group(parts, ctx, &request.group_id) {
+        return Reply::Now(refused!(DeleteShareGroupOffsetsResponse, refusal));
+    }
+    let topics = Vec::from_iter(
+        request
+            .topics
+            .into_iter()
+            .map(|it| (find_topic(parts, ctx, &it.topic_name), it.topic_name)),
+    );
+    let (shares, group) = (parts.coordinators.shares.clone(), GroupId::from(&*request.group_id));
+    Reply::later(async move {
+        let ids = topics.iter().filter_map(|(id, _)| id.clone().ok()).collect();
+        let results: BTreeMap<_, _> = match shares.delete(&group, Some(ids)).await {
+            Ok(results) => results.into_iter().collect(),
+            Err(refusal) => return refused!(DeleteShareGroupOffsetsResponse, refusal),
+        };
+        let none = || {
+            Err(Refusal::with_text(
+                ErrorCode::UnknownTopicOrPartition,
+                "the group has no offsets of this topic",
+            ))
+        };
+        let topics = topics.into_iter().map(|(id, topic_name)| {
+            let (error_code, error_message) =
+                told(&id.clone().and_then(|id| results.get(&id).cloned().unwrap_or_else(none)));
+            DeleteShareGroupOffsetsResponseTopic {
+                topic_name,
+                topic_id: id.unwrap_or_default().0,
+                error_code,
+                error_message,
+            }
+        });
+        DeleteShareGroupOffsetsResponse { responses: topics.collect(), ..Default::default() }
+    })
+}

@@ -1,0 +1,118 @@
+//! The five requests of other brokers to this one's share coordinators: InitializeShareGroupState (83) to
+//! ReadShareGroupStateSummary (87).
+
+use std::sync::Arc;
+
+use ottla_partitions::Refusal;
+use ottla_protocol::*;
+use ottla_share::{Ask, ShareKey, StateBatch, StateEpoch, Stored, Update};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+
+use super::told;
+use crate::parts::Parts;
+use crate::request::{Reply, RequestContext};
+
+/// A handler. `ask` makes the core's request of a partition's data; the fields after it are those that its result has
+/// beside the error.
+macro_rules! handler {
+    ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
+     |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
+        pub(crate) fn $name(parts: &Arc<Parts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
+            let (right, mut asked) = (ctx.check_cluster(), Vec::new());
+            for topic in &request.topics {
+                let partitions = topic.partitions.iter().map(|data| {
+                    let (index, $data) = (data.partition, data);
+                    (index, ask(parts, right, (&request.group_id, topic.topic_id, index), $ask))
+                });
+                asked.push((topic.topic_id, Vec::from_iter(partitions)));
+            }
+            Reply::later(async move {
+                let mut results = Vec::new();
+                for (topic_id, answers) in asked {
+                    let mut partitions = Vec::new();
+                    for (partition, answer) in answers {
+                        let result = answer.await;
+                        let ((error_code, error_message), $stored) = (told(&result), result.unwrap_or_default());
+                        partitions.push($module::PartitionResult { partition, error_code, error_message, $($field: $value),* });
+                    }
+                    results.push($module::$topic { topic_id, partitions });
+                }
+                $response { results }
+            })
+        }
+    };
+}
+
+fn ask(
+    parts: &Parts,
+    right: Result<(), ErrorCode>,
+    (group, topic, index): (&str, Uuid, i32),
+    ask: Ask,
+) -> impl Future<Output = Result<Stored, Refusal>> + use<> {
+    let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
+    let answer = right.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
+        let key = ShareKey { group: group.into(), topic: TopicId(topic), partition };
+        parts.coordinators.shares.store.ask_here(key, ask)
+    });
+    async move { answer?.await }
+}
+
+handler! {
+    initialize, InitializeShareGroupStateRequest => InitializeShareGroupStateResponse,
+    initialize_share_group_state_response::InitializeStateResult,
+    |data| Ask::Initialize(StateEpoch::from_wire(data.state_epoch), Offset::from_wire(data.start_offset)),
+    |_| {}
+}
+
+handler! {
+    read, ReadShareGroupStateRequest => ReadShareGroupStateResponse,
+    read_share_group_state_response::ReadStateResult,
+    |data| Ask::Read(LeaderEpoch::from_wire(data.leader_epoch)),
+    |stored| {
+        state_epoch: stored.state_epoch.0,
+        start_offset: stored.records.to_wire().0,
+        state_batches: stored.records.batches.iter().map(batch).collect()
+    }
+}
+
+handler! {
+    write, WriteShareGroupStateRequest => WriteShareGroupStateResponse,
+    write_share_group_state_response::WriteStateResult,
+    |data| Ask::Write(StateEpoch::from_wire(data.state_epoch), LeaderEpoch::from_wire(data.leader_epoch), update(data)),
+    |_| {}
+}
+
+handler! {
+    delete, DeleteShareGroupStateRequest => DeleteShareGroupStateResponse,
+    delete_share_group_state_response::DeleteStateResult,
+    |_| Ask::Delete,
+    |_| {}
+}
+
+handler! {
+    summarize, ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse,
+    read_share_group_state_summary_response::ReadStateSummaryResult,
+    |_| Ask::Summarize,
+    |stored| {
+        state_epoch: stored.state_epoch.0,
+        leader_epoch: stored.leader_epoch.to_wire(),
+        start_offset: stored.records.to_wire().0,
+        delivery_complete_count: stored.records.to_wire().1
+    }
+}
+
+fn batch(batch: &StateBatch) -> read_share_group_state_response::StateBatch {
+    let (first_offset, last_offset, delivery_state, delivery_count) = batch.to_wire();
+    read_share_group_state_response::StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count,
+    }
+}
+
+fn update(data: &write_share_group_state_request::PartitionData) -> Update {
+    let all = data.state_batches.iter();
+    let all = all.map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
+    Update::from_wire(data.start_offset, data.delivery_complete_count, all)
+}

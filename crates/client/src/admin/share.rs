@@ -1,0 +1,181 @@
+//! Calls about share groups (KIP-932). They are listed and deleted like other groups.
+
+use std::collections::BTreeMap;
+
+use ottla_codec::Str;
+use ottla_protocol::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use ottla_protocol::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use ottla_protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use ottla_protocol::{
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest, share_group_describe_response,
+};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
+
+use super::topics::no_answer;
+use super::{Admin, GroupDescription, GroupMember, Node};
+use crate::client::Keeps;
+use crate::error::{ClientError, Refusal};
+use crate::reach::Purpose;
+
+/// How far a share group is in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareOffset {
+    /// All records before it are done.
+    pub start: Offset,
+    /// The records after it that are not done; `None` if the broker cannot tell.
+    pub lag: Option<u64>,
+}
+
+impl Admin {
+    /// Describes a share group; `None` if there is none of this id, or the cluster has no share groups.
+    ///
+    /// # Errors
+    /// When its coordinator does not answer or refuses.
+    pub async fn describe_share_group(
+        &self,
+        id: &str,
+    ) -> Result<Option<GroupDescription>, ClientError> {
+        let request =
+            ShareGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
+        let what = || format!("group {id}");
+        let ask = || async {
+            let (node, connection) =
+                self.client.coordinator_node(Keeps::Groups, id, Purpose::Any).await?;
+            if connection.range(ApiKey::ShareGroupDescribe).is_none() {
+                return Ok(None);
+            }
+            let response = connection.send(&request).await?;
+            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            if [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion]
+                .iter()
+                .any(|code| code.code() == group.error_code)
+            {
+                return Ok(None);
+            }
+            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            Ok(Some(GroupDescription {
+                id: id.to_owned(),
+                state: group.group_state.as_str().to_owned(),
+                protocol_type: "share".to_owned(),
+                assignor: group.assignor_name.as_str().to_owned(),
+                coordinator: Node {
+                    id: node,
+                    address: connection.address().clone(),
+                    rack: None,
+                    fenced: false,
+                },
+                epochs: Some((group.group_epoch, group.assignment_epoch)),
+                members: group.members.iter().map(member).collect(),
+            }))
+        };
+        self.client.retry(&format!("describing group {id}"), true, ask).await
+    }
+
+    /// Where a share group is in the partitions that it has begun to read.
+    ///
+    /// # Errors
+    /// When its coordinator does not answer or refuses.
+    pub async fn share_group_offsets(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<(String, PartitionIndex), ShareOffset>, ClientError> {
+        let group = DescribeShareGroupOffsetsRequestGroup { group_id: Str::from(id), topics: None };
+        let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
+        let what = || format!("offsets of group {id}");
+        let ask = || async {
+            let response = self.client.coordinator(id).await?.send(&request).await?;
+            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            let mut offsets = BTreeMap::new();
+            for topic in &group.topics {
+                for it in &topic.partitions {
+                    Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
+                    let found = PartitionIndex::from_wire(it.partition_index)
+                        .zip(Offset::from_wire(it.start_offset));
+                    offsets.extend(found.map(|(index, start)| {
+                        (
+                            (topic.topic_name.as_str().to_owned(), index),
+                            ShareOffset { start, lag: it.lag.try_into().ok() },
+                        )
+                    }));
+                }
+            }
+            Ok(offsets)
+        };
+        self.client.retry(&what(), true, ask).await
+    }
+
+    /// Lets a share group without members start over at these offsets; it forgets what it has done after them.
+    ///
+    /// # Errors
+    /// When its coordinator does not answer, or refuses one of them.
+    pub async fn alter_share_group_offsets(
+        &self,
+        id: &str,
+        offsets: &BTreeMap<(String, PartitionIndex), Offset>,
+    ) -> Result<(), ClientError> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for ((topic, index), offset) in offsets {
+            topics.entry(topic).or_default().push(AlterShareGroupOffsetsRequestPartition {
+                partition_index: index.to_wire(),
+                start_offset: offset.to_wire(),
+            });
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            AlterShareGroupOffsetsRequestTopic { topic_name: Str::from(name), partitions }
+        });
+        let request =
+            AlterShareGroupOffsetsRequest { group_id: Str::from(id), topics: topics.collect() };
+        let what = || format!("offsets of group {id}");
+        let ask = || async {
+            let response = self.client.coordinator(id).await?.send(&request).await?;
+            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
+            Ok(all.try_for_each(|it| {
+                Refusal::check(it.error_code, it.error_message.as_deref(), what)
+            })?)
+        };
+        self.client.retry(&what(), true, ask).await
+    }
+
+    /// Removes all that a share group without members knows of a topic.
+    ///
+    /// # Errors
+    /// When its coordinator does not answer or refuses.
+    pub async fn delete_share_group_offsets(
+        &self,
+        id: &str,
+        topic: &str,
+    ) -> Result<(), ClientError> {
+        let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: Str::from(topic) }];
+        let request = DeleteShareGroupOffsetsRequest { group_id: Str::from(id), topics };
+        let what = || format!("offsets of group {id} in {topic}");
+        let ask = || async {
+            let response = self.client.coordinator(id).await?.send(&request).await?;
+            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            Ok(response.responses.iter().try_for_each(|it| {
+                Refusal::check(it.error_code, it.error_message.as_deref(), what)
+            })?)
+        };
+        self.client.retry(&what(), true, ask).await
+    }
+}
+
+fn member(member: &share_group_describe_response::Member) -> GroupMember {
+    let assigned = member.assignment.topic_partitions.iter().map(|topic| {
+        let indexes = topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
+        (topic.topic_name.as_str().to_owned(), indexes.collect())
+    });
+    GroupMember {
+        id: member.member_id.as_str().to_owned(),
+        instance_id: None,
+        client_id: member.client_id.as_str().to_owned(),
+        host: member.client_host.as_str().to_owned(),
+        assigned: assigned.collect(),
+        consumer: None,
+    }
+}

@@ -1,0 +1,170 @@
+//! Share groups (KIP-932): the broker's settings, and those that a group has of its own.
+
+use std::time::Duration;
+
+use crate::reader::Reader;
+
+/// Share groups and their coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareConfig {
+    /// Most members of a group.
+    pub members_max: u32,
+    /// Most share sessions of this broker.
+    pub sessions_max: u32,
+    /// After this time the state of a group's partitions is initialized again.
+    pub initialize_retry_interval: Duration,
+    /// How long a write of share state waits for its commit.
+    pub write_timeout: Duration,
+    /// Updates of a share-partition between two snapshots.
+    pub updates_per_snapshot: u32,
+    /// Age at which a snapshot is written again.
+    pub snapshot_age_max: Duration,
+    /// How often superseded share state is deleted.
+    pub prune_interval: Duration,
+    /// Bytes read at a time when share state is loaded.
+    pub load_buffer_bytes: u64,
+    /// Number of the codec in which share state is written.
+    pub compression_codec: u8,
+    /// Default, lower and upper bound of each of [`BOUNDED`].
+    bounded: [[u64; 3]; BOUNDED.len()],
+}
+
+/// The settings of one share group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareGroupConfig {
+    /// A member that is silent for so long is removed.
+    pub session_timeout: Duration,
+    /// Interval of heartbeats.
+    pub heartbeat_interval: Duration,
+    /// Shortest time between two assignments.
+    pub assignment_interval: Duration,
+    /// How long a member holds a record.
+    pub lock: Duration,
+    /// Most deliveries of a record.
+    pub deliveries_max: u16,
+    /// Most records of a partition in flight.
+    pub in_flight_max: u32,
+    /// Whether members may renew locks.
+    pub renews: bool,
+    /// Whether only committed records are delivered.
+    pub read_committed: bool,
+    /// Where the group begins in a partition.
+    pub start: ShareStart,
+}
+
+/// A value of `share.auto.offset.reset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShareStart {
+    /// At the log's start.
+    Earliest,
+    /// At the log's end.
+    Latest,
+    /// At the first record that is at most so old.
+    Ago(Duration),
+}
+
+/// Keys of a group, after `share.`, for which the broker has a default and bounds.
+const BOUNDED: [&str; 6] = [
+    "session.timeout.ms",
+    "heartbeat.interval.ms",
+    "assignment.interval.ms",
+    "record.lock.duration.ms",
+    "delivery.count.limit",
+    "partition.max.record.locks",
+];
+
+impl ShareConfig {
+    pub(super) fn read(r: &mut Reader<'_>) -> Self {
+        let codec = r.number("share.coordinator.state.topic.compression.codec");
+        r.require((0..=4).contains(&codec), || {
+            format!("Unknown compression type id: {codec} in share.coordinator.state.topic.compression.codec")
+        });
+        let bounds =
+            |key| ["", "min.", "max."].map(|bound| r.bytes(&format!("group.share.{bound}{key}")));
+        Self {
+            members_max: r.count("group.share.max.size"),
+            sessions_max: r.count("group.share.max.share.sessions"),
+            initialize_retry_interval: r.millis("group.share.initialize.retry.interval.ms"),
+            write_timeout: r.millis("share.coordinator.write.timeout.ms"),
+            updates_per_snapshot: r.count("share.coordinator.snapshot.update.records.per.snapshot"),
+            snapshot_age_max: r.millis("share.coordinator.cold.partition.snapshot.interval.ms"),
+            prune_interval: r.millis("share.coordinator.state.topic.prune.interval.ms"),
+            load_buffer_bytes: r.bytes("share.coordinator.load.buffer.size"),
+            compression_codec: u8::try_from(codec).unwrap_or(0),
+            bounded: BOUNDED.map(bounds),
+        }
+    }
+
+    /// The settings of a group; `own` returns its value of a key.
+    pub fn of_group<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> ShareGroupConfig {
+        let own = |key: &str| own(&format!("share.{key}")).map(str::trim);
+        let mut numbers = [0; BOUNDED.len()];
+        for ((number, key), [value, min, max]) in numbers.iter_mut().zip(BOUNDED).zip(self.bounded)
+        {
+            let set = own(key).and_then(|text| text.parse().ok());
+            *number = set.map_or(value, |set: u64| set.min(max).max(min));
+        }
+        let [session, heartbeat, assignment, lock, deliveries, in_flight] = numbers;
+        ShareGroupConfig {
+            session_timeout: Duration::from_millis(session),
+            heartbeat_interval: Duration::from_millis(heartbeat),
+            assignment_interval: Duration::from_millis(assignment),
+            lock: Duration::from_millis(lock),
+            deliveries_max: u16::try_from(deliveries).unwrap_or(u16::MAX),
+            in_flight_max: u32::try_from(in_flight).unwrap_or(u32::MAX),
+            renews: own("renew.acknowledge.enable")
+                .is_none_or(|text| text.eq_ignore_ascii_case("true")),
+            read_committed: own("isolation.level") == Some("read_committed"),
+            start: own("auto.offset.reset")
+                .and_then(ShareStart::parse)
+                .unwrap_or(ShareStart::Latest),
+        }
+    }
+}
+
+impl ShareStart {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            _ => iso_duration(text.strip_prefix("by_duration:")?).map(Self::Ago),
+        }
+    }
+}
+
+/// A non-negative ISO 8601 duration of days, hours, minutes and seconds, as Java's `Duration.parse` reads it.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let upper = text.to_ascii_uppercase();
+    let rest = upper.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
+    let (days, mut time) = rest.split_once('T').unwrap_or((rest, ""));
+    let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
+    let mut seconds =
+        if days.is_empty() { 0 } else { number(days.strip_suffix('D')?)?.checked_mul(86_400)? };
+    for (unit, length) in [('H', 3600), ('M', 60)] {
+        if let Some((count, rest)) = time.split_once(unit) {
+            (seconds, time) = (seconds.checked_add(number(count)?.checked_mul(length)?)?, rest);
+        }
+    }
+    let last = if time.is_empty() { "0" } else { time.strip_suffix('S')? };
+    let (whole, part) = last.split_once('.').unwrap_or((last, "0"));
+    let nanos = number(part)?
+        .checked_mul(10_u64.pow(u32::try_from(9_usize.checked_sub(part.len())?).ok()?))?;
+    Duration::from_secs(seconds.checked_add(number(whole)?)?)
+        .checked_add(Duration::from_nanos(nanos))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_add_up_their_parts() {
+        assert_eq!(iso_duration("P1DT2H3M4.5S"), Some(Duration::from_millis(93_784_500)));
+        assert_eq!(iso_duration("pt90m"), Some(Duration::from_secs(5400)));
+        for wrong in ["P", "PT", "P1H", "PT1S1M", "PT-1S", "PT1.S", "P999999999999999999D"] {
+            assert_eq!(iso_duration(wrong), None, "{wrong}");
+        }
+    }
+}

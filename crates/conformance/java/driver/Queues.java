@@ -1,0 +1,393 @@
+// Members of share groups: a script whose transcript is the same with every broker, and workers that check their queue.
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicLong;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.ListShareGroupOffsetsSpec;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.RecordsToDelete;
+import org.apache.kafka.clients.consumer.AcknowledgeType;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+final class Queues {
+    private static final Duration MOMENT = Duration.ofMillis(100);
+
+    private final String bootstrap;
+    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final List<Future<?>> workers = new ArrayList<>();
+    private final Set<String> sent = ConcurrentHashMap.newKeySet();
+    private final Set<String> accepted = ConcurrentHashMap.newKeySet();
+    /** When the acceptance of each value was confirmed. */
+    private final Map<String, Long> confirmed = new ConcurrentHashMap<>();
+    private final Set<String> cameAgain = ConcurrentHashMap.newKeySet();
+    private final AtomicLong deliveries = new AtomicLong();
+    private volatile boolean sends = true;
+
+    Queues(String bootstrap) {
+        this.bootstrap = bootstrap;
+    }
+
+    void register(Map<String, Driver.Command> commands) {
+        commands.put("queue.script", a -> script());
+        commands.put("queue.turn", this::turn);
+        commands.put("queue.start", this::start);
+        commands.put("queue.state", this::state);
+    }
+
+    /** A group and a topic of one name, and what has happened to them. */
+    private final class Scene implements AutoCloseable {
+        final String name;
+        final TopicPartition first;
+        final Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
+        final List<String> lines = new ArrayList<>();
+
+        Scene(String name) {
+            this.name = name;
+            first = new TopicPartition(name, 0);
+        }
+
+        /** Makes the topic; `configs` are the group's, without `share.` in front. */
+        Scene create(int partitions, int replicas, String... configs) throws Exception {
+            admin.createTopics(List.of(new NewTopic(name, partitions, (short) replicas))).all().get();
+            Map<String, String> all = settings(Map.of("auto.offset.reset", "earliest"), configs);
+            List<AlterConfigOp> changes = new ArrayList<>();
+            all.forEach((key, value) -> changes.add(new AlterConfigOp(new ConfigEntry("share." + key, value), AlterConfigOp.OpType.SET)));
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, name), changes)).all().get();
+            return this;
+        }
+
+        KafkaProducer<String, String> producer(String... configs) {
+            Map<String, Object> all = new HashMap<>(settings(Map.of("bootstrap.servers", bootstrap, "linger.ms", "1000"), configs));
+            return new KafkaProducer<>(all, new StringSerializer(), new StringSerializer());
+        }
+
+        /** One batch of records that are so old. */
+        void produce(int records, long ageMs) {
+            try (var producer = producer()) {
+                for (int at = 0; at < records; at++) {
+                    producer.send(new ProducerRecord<>(name, 0, System.currentTimeMillis() - ageMs, null, "v"));
+                }
+            }
+        }
+
+        KafkaShareConsumer<String, String> member(String... configs) {
+            var usual = Map.of("bootstrap.servers", bootstrap, "group.id", name, "share.acknowledgement.mode", "explicit", "fetch.max.wait.ms", "100");
+            var member = new KafkaShareConsumer<>(new HashMap<String, Object>(settings(usual, configs)), new StringDeserializer(), new StringDeserializer());
+            member.subscribe(List.of(name));
+            return member;
+        }
+
+        /** The next poll that has records, as offset x delivery count. */
+        List<ConsumerRecord<String, String>> poll(KafkaShareConsumer<String, String> member) throws Exception {
+            List<ConsumerRecord<String, String>> got = new ArrayList<>();
+            until("records of " + name + " after " + lines, () -> {
+                member.poll(MOMENT).forEach(got::add);
+                return !got.isEmpty();
+            });
+            lines.add(String.join(" ", got.stream().map(r -> r.offset() + "x" + r.deliveryCount().get()).toList()));
+            return got;
+        }
+
+        /** Acknowledges and commits by letters, the last for all the rest: a accepts, x releases, j rejects, n renews. */
+        void settle(KafkaShareConsumer<String, String> member, List<ConsumerRecord<String, String>> records, String letters) {
+            for (int at = 0; at < records.size(); at++) {
+                int type = "axjn".indexOf(letters.charAt(Math.min(at, letters.length() - 1)));
+                member.acknowledge(records.get(at), AcknowledgeType.forId((byte) (type + 1)));
+            }
+            member.commitSync().values().forEach(error -> error.ifPresent(it -> lines.add(it.getClass().getSimpleName())));
+        }
+
+        void take(KafkaShareConsumer<String, String> member, String letters) throws Exception {
+            settle(member, poll(member), letters);
+        }
+
+        /** Notes the result of a call, or its error. */
+        void note(Callable<Object> call) {
+            try {
+                lines.add(String.valueOf(call.call()));
+            } catch (Exception error) {
+                lines.add(Driver.unwrap(error).getClass().getSimpleName());
+            }
+        }
+
+        Object lag() throws Exception {
+            var all = admin.listShareGroupOffsets(Map.of(name, new ListShareGroupOffsetsSpec())).all().get().get(name);
+            return all.get(first) == null ? "no offset" : "lag " + all.get(first).lag().orElse(-1L);
+        }
+
+        Object described() throws Exception {
+            var group = admin.describeShareGroups(List.of(name)).all().get().get(name);
+            return group.groupState() + " " + group.members().stream().map(it -> it.assignment().topicPartitions()).toList();
+        }
+
+        @Override
+        public void close() {
+            admin.close();
+        }
+    }
+
+    private interface Act {
+        void play(Scene scene) throws Exception;
+    }
+
+    private JsonNode script() throws Exception {
+        Map<String, Act> acts = Map.of("types", Queues::types, "locks", Queues::locks, "modes", Queues::modes, "isolation", Queues::isolation,
+            "starts", Queues::starts, "renewals", Queues::renewals, "administration", Queues::administration);
+        Map<String, Future<String>> played = new TreeMap<>();
+        acts.forEach((name, act) -> played.put(name, threads.submit(() -> {
+            try (Scene scene = new Scene(name)) {
+                act.play(scene);
+                return String.join("; ", scene.lines);
+            }
+        })));
+        ObjectNode transcript = Driver.JSON.createObjectNode();
+        for (var one : played.entrySet()) {
+            transcript.put(one.getKey(), one.getValue().get());
+        }
+        return transcript;
+    }
+
+    private static void types(Scene scene) throws Exception {
+        scene.create(1, 1, "delivery.count.limit=3").produce(5, 0);
+        try (var member = scene.member()) {
+            scene.take(member, "axja");
+            scene.note(scene::lag);
+            scene.take(member, "x");
+            scene.take(member, "x");
+            scene.produce(1, 0);
+            scene.take(member, "a");
+            scene.note(scene::lag);
+        }
+    }
+
+    private static void locks(Scene scene) throws Exception {
+        scene.create(1, 1, "record.lock.duration.ms=4000").produce(3, 0);
+        try (var slow = scene.member()) {
+            var late = scene.poll(slow);
+            try (var leaving = scene.member()) {
+                scene.poll(leaving);
+                scene.settle(slow, late, "a");
+            }
+            scene.take(slow, "a");
+        }
+    }
+
+    private static void modes(Scene scene) throws Exception {
+        scene.create(1, 1).produce(8, 0);
+        try (var member = scene.member("max.poll.records=3", "share.acquire.mode=record_limit")) {
+            scene.take(member, "a");
+            scene.take(member, "a");
+            scene.take(member, "a");
+        }
+        scene.produce(5, 0);
+        try (var member = scene.member("max.poll.records=3", "share.acknowledgement.mode=implicit")) {
+            scene.poll(member);
+            member.commitSync();
+            scene.note(scene::lag);
+        }
+    }
+
+    private static void isolation(Scene scene) throws Exception {
+        scene.create(1, 1, "isolation.level=read_committed");
+        try (var producer = scene.producer("transactional.id=isolation"); var member = scene.member()) {
+            producer.initTransactions();
+            for (boolean commits : List.of(false, true, false, true)) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(scene.name, "v"));
+                producer.flush();
+                if (commits) {
+                    producer.commitTransaction();
+                    scene.take(member, "a");
+                } else {
+                    producer.abortTransaction();
+                }
+            }
+        }
+    }
+
+    private static void starts(Scene scene) throws Exception {
+        scene.create(1, 1, "auto.offset.reset=by_duration:PT1H").produce(2, 7_200_000);
+        scene.produce(2, 0);
+        try (var member = scene.member()) {
+            scene.take(member, "a");
+        }
+        scene.produce(2, 0);
+        scene.produce(1, 0);
+        scene.admin.deleteRecords(Map.of(scene.first, RecordsToDelete.beforeOffset(6))).all().get();
+        try (var member = scene.member()) {
+            scene.take(member, "a");
+        }
+    }
+
+    private static void renewals(Scene scene) throws Exception {
+        scene.create(1, 1, "record.lock.duration.ms=4000").produce(1, 0);
+        try (var member = scene.member()) {
+            var records = scene.poll(member);
+            for (long end = System.currentTimeMillis() + 5000; System.currentTimeMillis() < end; Thread.sleep(200)) {
+                scene.settle(member, records, "n");
+                records = scene.poll(member);
+                scene.lines.remove(scene.lines.size() - 1);
+            }
+            scene.lines.add("deliveries " + records.get(0).deliveryCount().get());
+            scene.settle(member, records, "a");
+            scene.note(scene::lag);
+        }
+    }
+
+    private static void administration(Scene scene) throws Exception {
+        Admin admin = scene.create(1, 1).admin;
+        scene.produce(3, 0);
+        Callable<Object> reset = () -> admin.alterShareGroupOffsets(scene.name, Map.of(scene.first, 1L)).all().get();
+        Callable<Object> delete = () -> admin.deleteShareGroups(List.of(scene.name)).all().get();
+        Callable<Object> forget = () -> admin.deleteShareGroupOffsets(scene.name, Set.of(scene.name)).all().get();
+        Callable<Boolean> isEmpty = () -> scene.described().equals("Empty []");
+        try (var member = scene.member()) {
+            scene.take(member, "a");
+            List.<Callable<Object>>of(scene::described, reset, delete, forget).forEach(scene::note);
+        }
+        until("an empty group", isEmpty);
+        List.<Callable<Object>>of(reset, scene::lag).forEach(scene::note);
+        for (Callable<Object> after : List.of(forget, delete)) {
+            try (var member = scene.member()) {
+                scene.take(member, "a");
+            }
+            until("an empty group", isEmpty);
+            List.<Callable<Object>>of(after, scene::lag).forEach(scene::note);
+        }
+        scene.note(scene::described);
+    }
+
+    /** One poll of the queue "turns", settled by "letters"; "records" makes the queue first. */
+    private JsonNode turn(JsonNode arguments) throws Exception {
+        try (Scene scene = new Scene("turns")) {
+            if (arguments.has("records")) {
+                scene.create(1, 1, "delivery.count.limit=10").produce(arguments.path("records").asInt(), 0);
+            }
+            // In the other mode the client fetches ahead, and may take again what it has just released.
+            try (var member = scene.member("share.acquire.mode=record_limit")) {
+                scene.take(member, arguments.path("letters").asText());
+            }
+            return Driver.JSON.valueToTree(String.join("; ", scene.lines));
+        }
+    }
+
+    /** A producer and four members of the queue "work", which has three partitions of three replicas. */
+    private JsonNode start(JsonNode arguments) throws Exception {
+        Scene scene = new Scene("work").create(3, 3, "record.lock.duration.ms=4000", "delivery.count.limit=25");
+        workers.add(threads.submit(() -> {
+            try (var producer = scene.producer("linger.ms=5")) {
+                for (long number = 0; sends; number++, Thread.sleep(5)) {
+                    String value = Long.toString(number);
+                    producer.send(new ProducerRecord<>(scene.name, value, value), (place, error) -> {
+                        if (error == null) {
+                            sent.add(value);
+                        }
+                    });
+                }
+            }
+            return null;
+        }));
+        for (String mode : List.of("record_limit", "batch_optimized", "record_limit", "batch_optimized")) {
+            workers.add(threads.submit(() -> {
+                while (!Thread.interrupted()) {
+                    try (var member = scene.member("share.acquire.mode=" + mode, "max.poll.records=20")) {
+                        long before = System.currentTimeMillis();
+                        for (long began = before; work(member, before); began = System.currentTimeMillis()) {
+                            before = began;
+                        }
+                    }
+                }
+            }));
+        }
+        return Driver.JSON.nullNode();
+    }
+
+    /** Returns false if the member leaves with records in its hands. Its last poll, which fetched ahead, began at `before`. */
+    private boolean work(KafkaShareConsumer<String, String> member, long before) {
+        var records = member.poll(MOMENT);
+        for (var record : records) {
+            deliveries.incrementAndGet();
+            // A delivery by the last leader may still have been on its way.
+            if (confirmed.getOrDefault(record.value(), before) + 3000 < before) {
+                cameAgain.add(record.value());
+            }
+        }
+        var random = ThreadLocalRandom.current();
+        if (!records.isEmpty() && random.nextInt(100) == 0) {
+            return false;
+        }
+        List<ConsumerRecord<String, String>> done = new ArrayList<>();
+        for (var record : records) {
+            boolean accepts = random.nextInt(20) != 0;
+            member.acknowledge(record, accepts ? AcknowledgeType.ACCEPT : AcknowledgeType.RELEASE);
+            if (accepts) {
+                done.add(record);
+                accepted.add(record.value());
+            }
+        }
+        try {
+            member.commitSync(Duration.ofSeconds(20)).forEach((partition, error) -> done.stream()
+                .filter(it -> error.isEmpty() && it.partition() == partition.partition())
+                .forEach(it -> confirmed.putIfAbsent(it.value(), System.currentTimeMillis())));
+        } catch (KafkaException unconfirmed) {
+            return false;
+        }
+        return true;
+    }
+
+    /** With "last" the producer ends first. */
+    private JsonNode state(JsonNode arguments) throws Exception {
+        if (arguments.has("last")) {
+            sends = false;
+            workers.get(0).get();
+        }
+        for (Future<?> worker : workers) {
+            if (worker.isDone()) {
+                worker.get();
+            }
+        }
+        long missing = sent.stream().filter(value -> !accepted.contains(value)).count();
+        return Driver.JSON.createObjectNode().put("sent", sent.size()).put("missing", missing).put("confirmed", confirmed.size())
+            .put("deliveries", deliveries.get()).put("cameAgain", cameAgain.size());
+    }
+
+    private static Map<String, String> settings(Map<String, String> usual, String... more) {
+        Map<String, String> all = new HashMap<>(usual);
+        for (String setting : more) {
+            all.put(setting.split("=")[0], setting.split("=")[1]);
+        }
+        return all;
+    }
+
+    private static void until(String what, Callable<Boolean> holds) throws Exception {
+        for (long end = System.currentTimeMillis() + 60_000; !holds.call(); Thread.sleep(10)) {
+            if (end < System.currentTimeMillis()) {
+                throw new IllegalStateException("no " + what);
+            }
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Share groups with Java's KafkaShareConsumer: beside Apache Kafka, in turns with it, and while brokers die.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ottla_conformance::{Driver, Setup, ensure_java};
+use ottla_testkit::{Cluster, Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
+use serde_json::json;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const SETTINGS: [(&str, &str); 9] = [
+    ("group.share.heartbeat.interval.ms", "200"),
+    ("group.share.min.heartbeat.interval.ms", "200"),
+    ("group.share.assignment.interval.ms", "0"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.share.max.delivery.count.limit", "25"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+    ("share.coordinator.snapshot.update.records.per.snapshot", "2"),
+    ("share.coordinator.state.topic.prune.interval.ms", "500"),
+    ("transaction.state.log.num.partitions", "1"),
+];
+
+fn options() -> NodeOptions {
+    SETTINGS.iter().fold(NodeOptions::default(), |all, (key, value)| all.with(key, value))
+}
+
+/// Polls are offsets with their delivery counts; `null` is an admin call that has succeeded.
+fn plays_the_script(kind: Kind) -> Result<()> {
+    ensure_java!();
+    let node = Node::start(kind, options())?;
+    let transcript = Driver::start(node.bootstrap())?.call(&json!({"do": "queue.script"}))?;
+    let expected = json!({
+        "administration": "0x1 1x1 2x1; Stable [[administration-0]]; GroupNotEmptyException; GroupNotEmptyException; \
+            GroupNotEmptyException; null; lag 2; 1x1 2x1; null; no offset; 0x1 1x1 2x1; null; no offset; GroupIdNotFoundException",
+        "isolation": "2x1; 6x1",
+        "locks": "0x1 1x1 2x1; 0x2 1x2 2x2; InvalidRecordStateException; 0x3 1x3 2x3",
+        "modes": "0x1 1x1 2x1; 3x1 4x1 5x1; 6x1 7x1; 8x1 9x1 10x1 11x1 12x1; lag 0",
+        "renewals": "0x1; deliveries 1; lag 0",
+        "starts": "2x1 3x1; 6x1",
+        "types": "0x1 1x1 2x1 3x1 4x1; lag 1; 1x2; 1x3; 5x1; lag 0",
+    });
+    ensure!(transcript == expected, "{transcript:#}\n{}", node.tail());
+    looks_after_a_group(&node)
+}
+
+/// Ottla's commands, with the group "types" of the script.
+fn looks_after_a_group(node: &Node) -> Result<()> {
+    let ottla = |line: &str| {
+        let mut command = Command::new(ottla_binary()?);
+        let ran = run_bounded(
+            command.args(line.split(' ')).args(["--brokers", node.bootstrap()]),
+            "",
+            LIMIT,
+        )?;
+        ensure!(ran.code == Some(0), "{line}: {}", ran.stderr);
+        Ok(Vec::from_iter(ran.stdout.split_whitespace()).join(" "))
+    };
+    let described = || ottla("group describe types");
+    wait_until("an empty group", LIMIT, || described().is_ok_and(|it| it.contains("state Empty")))?;
+    // The start offset is left out: Kafka stores it one acknowledgement late.
+    let done = described()?;
+    ensure!(
+        done.contains("lag 0 TOPIC PARTITION START END LAG types 0 ") && done.ends_with(" 6 0"),
+        done
+    );
+    ottla("group reset-offsets types --to-offset 4 --yes")?;
+    assert!(described()?.ends_with("types 0 4 6 2"));
+    ottla("group delete-offsets types types --yes")?;
+    assert!(described()?.ends_with("members 0 lag 0"));
+    ottla("group delete types --yes")?;
+    assert!(described().is_err());
+    Ok(())
+}
+
+#[test]
+fn the_script_with_ottla() -> Result<()> {
+    plays_the_script(Kind::Ottla)
+}
+
+#[test]
+fn the_script_with_apache_kafka() -> Result<()> {
+    plays_the_script(Kind::Kafka)
+}
+
+#[test]
+fn kafkas_tools_work_a_queue_and_read_its_records() -> Result<()> {
+    ensure_java!();
+    let one = ["share.coordinator.state.topic.num.partitions", "offsets.topic.num.partitions"];
+    let options = one.iter().fold(NodeOptions::default(), |all, key| all.with(key, "1"));
+    let mut setup = Setup::with(
+        options
+            .with("group.share.heartbeat.interval.ms", "200")
+            .with("group.share.min.heartbeat.interval.ms", "200"),
+    )?;
+    setup.call(json!({"do": "queue.turn", "records": 3, "letters": "ax"}))?;
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let groups = |line| setup.online("kafka-share-groups", &words(line));
+    let described = groups("--describe --group turns")?;
+    let row = described.lines().last().map(|line| Vec::from_iter(line.split_whitespace()));
+    assert_eq!(row, Some(words("turns turns 0 1 2")), "{described}");
+    let taken = setup.online(
+        "kafka-console-share-consumer",
+        &words("--topic turns --group turns --max-messages 2"),
+    )?;
+    assert_eq!(taken, "v\nv\n");
+    groups("--reset-offsets --group turns --topic turns --to-earliest --execute")?;
+    assert!(groups("--delete --group turns")?.contains("was successful"));
+
+    let links = setup.node.folder();
+    run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", LIMIT)?;
+    for (topic, decoder, field) in [
+        ("__share_group_state", "--share-group-state-decoder", "deliveryState"),
+        ("__consumer_offsets", "--offsets-decoder", "initializedTopics"),
+    ] {
+        let file = setup.node.data().join(format!("{topic}-0/{:020}.log", 0)).display().to_string();
+        let kafkas = setup.tool("kafka-dump-log", &["--files", &file, decoder], "")?.stdout;
+        ensure!(kafkas.contains(field) && !kafkas.contains("skipping"), "{kafkas}");
+        let mut ours = Command::new(links.join("kafka-dump-log.sh"));
+        assert_eq!(run_bounded(ours.args(["--files", &file, decoder]), "", LIMIT)?.stdout, kafkas);
+    }
+    Ok(())
+}
+
+/// The brokers take turns on one directory, with the group's records and the share coordinator's.
+#[test]
+fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
+    ensure_java!();
+    let controller = Node::start(Kind::Ottla, options().with("process.roles", "controller"))?;
+    let mut broker = Node::start_broker(Kind::Ottla, &controller, options().with("node.id", "2"))?;
+    let turn = |broker: &Node, mut command: serde_json::Value| {
+        command["do"] = json!("queue.turn");
+        Driver::start(broker.bootstrap())?.call(&command)
+    };
+    assert_eq!(turn(&broker, json!({"records": 5, "letters": "axjx"}))?, "0x1 1x1 2x1 3x1 4x1");
+    for (kind, letters, got) in [(Kind::Kafka, "xax", "1x2 3x2 4x2"), (Kind::Ottla, "a", "1x3 4x3")]
+    {
+        broker.stop()?;
+        broker.start_as(kind)?;
+        assert_eq!(turn(&broker, json!({"letters": letters}))?, got, "{}", broker.tail());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_queue_loses_nothing_while_brokers_die_and_members_leave() -> Result<()> {
+    ensure_java!();
+    let mut settings = Vec::from(SETTINGS.map(|(key, value)| format!("{key}={value}")));
+    settings.extend(
+        [
+            "broker.session.timeout.ms=2000",
+            "broker.heartbeat.interval.ms=300",
+            "offsets.topic.num.partitions=3",
+        ]
+        .map(String::from),
+    );
+    let cluster = Cluster::start(3, &Vec::from_iter(settings.iter().map(String::as_str)))?;
+    let mut driver = Driver::start(cluster.bootstrap())?;
+    driver.call(&json!({"do": "queue.start"}))?;
+    let mut goes_on = || {
+        let mut confirmed = || {
+            driver
+                .call(&json!({"do": "queue.state"}))
+                .map(|it| it["confirmed"].as_u64().unwrap_or(0))
+        };
+        let enough = confirmed()? + 100;
+        wait_until("more confirmed records", LIMIT, || confirmed().is_ok_and(|now| enough < now))
+    };
+    let kills = std::env::var("OTTLA_KILLS").ok().and_then(|kills| kills.parse().ok()).unwrap_or(3);
+    for node in (1..=3).cycle().take(kills) {
+        goes_on()?;
+        cluster.kill9(node)?;
+        goes_on()?;
+        cluster.start_node(node)?;
+        cluster.wait_ready()?;
+    }
+    let last = json!({"do": "queue.state", "last": true});
+    let drained = wait_until("an empty queue", LIMIT, || {
+        driver.call(&last).is_ok_and(|it| it["missing"] == 0)
+    });
+    let state = driver.call(&last)?;
+    println!("{kills} kills: {state}");
+    ensure!(drained.is_ok() && state["cameAgain"] == 0, "{state}");
+    Ok(())
+}

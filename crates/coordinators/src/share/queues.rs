@@ -1,0 +1,168 @@
+//! The queues of this broker. One is loaded at a member's first fetch, and dropped when its group has no session left.
+//!
+//! Locks are taken in this order: the queues, one queue, then the sessions or a partition.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ottla_config::ShareGroupConfig;
+use ottla_metadata::{ClusterImage, ImageDelta};
+use ottla_partitions::{Reach, Refusal, ReplicaManager, Seek};
+use ottla_share::{Group, Member, Revision, ShareKey};
+use ottla_types::ErrorCode;
+use parking_lot::Mutex;
+
+use super::{Place, Queue, Sessions, ShareStore, own_configs};
+
+/// The partitions that this broker leads, as share groups read them.
+pub struct Queues {
+    /// The sessions of their members.
+    pub sessions: Mutex<Sessions>,
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) store: Arc<ShareStore>,
+    all: Mutex<HashMap<Group, HashMap<Place, Arc<Queue>>>>,
+    /// The settings of groups without their own, and of those with.
+    configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
+}
+
+impl Queues {
+    pub(super) fn new(replicas: &Arc<ReplicaManager>, store: &Arc<ShareStore>) -> Self {
+        let usual = replicas.node.config.load().shares.of_group(|_| None);
+        Self {
+            sessions: Mutex::default(),
+            replicas: replicas.clone(),
+            store: store.clone(),
+            all: Mutex::default(),
+            configs: ArcSwap::from_pointee((usual, HashMap::new())),
+        }
+    }
+
+    /// Whether the cluster's features allow share groups.
+    pub fn are_enabled(image: &ClusterImage) -> bool {
+        1 <= image.feature("share.version")
+    }
+
+    /// The settings of a group.
+    pub fn config(&self, group: &Group) -> ShareGroupConfig {
+        let configs = self.configs.load();
+        *configs.1.get(group).unwrap_or(&configs.0)
+    }
+
+    pub(super) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
+        let shares = &self.replicas.node.config.load().shares;
+        let own = own_configs(image, shares).map(|(group, own)| (group.into(), own));
+        self.configs.store(Arc::new((shares.of_group(|_| None), own.collect())));
+        if !Self::are_enabled(image) {
+            return self.close();
+        }
+        if delta.partitions.is_empty() && delta.topics_deleted.is_empty() {
+            return;
+        }
+        for queue in self.list() {
+            let topic = image.topic_by_id(queue.key.topic);
+            let state = topic.and_then(|topic| topic.partitions.get(&queue.key.partition));
+            // After two epochs another broker may have led in between.
+            let leads = state.is_some_and(|it| {
+                it.leader == Some(self.replicas.node.id()) && it.leader_epoch <= queue.epoch.next()
+            });
+            if !leads {
+                self.drop_queue(&queue, ErrorCode::NotLeaderOrFollower.into());
+            }
+        }
+    }
+
+    pub(super) fn close(&self) {
+        *self.sessions.lock() = Sessions::default();
+        self.list()
+            .iter()
+            .for_each(|queue| self.drop_queue(queue, ErrorCode::NotLeaderOrFollower.into()));
+    }
+
+    fn list(&self) -> Vec<Arc<Queue>> {
+        self.all.lock().values().flat_map(HashMap::values).cloned().collect()
+    }
+
+    /// A group's queue; `loads` says whether a missing one is loaded. The caller has a session of the group.
+    ///
+    /// # Errors
+    /// This broker does not lead the partition, or the queue is missing.
+    pub fn find(
+        self: &Arc<Self>,
+        group: &Group,
+        place: Place,
+        loads: bool,
+    ) -> Result<Arc<Queue>, Refusal> {
+        let mut all = self.all.lock();
+        if let Some(queue) = all.get(group).and_then(|queues| queues.get(&place)) {
+            return Ok(queue.clone());
+        }
+        let hosted = self.replicas.partitions.find(Some(place.0), "");
+        let partition = self.replicas.leader(hosted.as_ref(), Some(place.0), "", place.1)?;
+        let epoch = partition.seek(Seek::Latest, Reach::End, -1)?.and_then(|end| end.epoch);
+        if !loads {
+            let text =
+                "this broker has delivered nothing of the partition since it became its leader";
+            return Err(Refusal::with_text(ErrorCode::UnknownTopicOrPartition, text));
+        }
+        let key = ShareKey {
+            group: group.clone(),
+            topic: place.0,
+            partition: partition.topic_partition().partition,
+        };
+        let queue = Queue::start(self, key, partition, epoch.unwrap_or_default());
+        all.entry(group.clone()).or_default().insert(place, queue.clone());
+        Ok(queue)
+    }
+
+    /// Ends a member's session and releases its records; returns what stores that.
+    pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<Queue>, Revision)> {
+        self.sessions.lock().remove(id);
+        let (group, member) = id;
+        let queues = Vec::from_iter(
+            self.all.lock().get(group).into_iter().flat_map(HashMap::values).cloned(),
+        );
+        let config = self.config(group);
+        queues
+            .into_iter()
+            .filter_map(|queue| queue.release_all(&config, member).map(|it| (queue.clone(), it)))
+            .collect()
+    }
+
+    /// Ends the sessions that a connection has opened.
+    pub fn disconnected(&self, connection: u64) {
+        let sessions = self.sessions.lock().of_connection(connection);
+        sessions.iter().for_each(|id| drop(self.end_session(id)));
+    }
+
+    /// Drops a queue that no member uses and that would lose nothing, so that the next member reads the state anew: the
+    /// group's offsets may be reset meanwhile. Returns whether it did.
+    pub(super) fn drop_if_unused(&self, queue: &Arc<Queue>) -> bool {
+        let is_unused = || !self.sessions.lock().has_group(&queue.key.group);
+        if !is_unused() {
+            return false;
+        }
+        let mut all = self.all.lock();
+        let drops = queue.is_idle() && is_unused();
+        if drops {
+            remove(&mut all, queue, ErrorCode::NotLeaderOrFollower.into());
+        }
+        drops
+    }
+
+    pub(super) fn drop_queue(&self, queue: &Arc<Queue>, why: Refusal) {
+        remove(&mut self.all.lock(), queue, why);
+    }
+}
+
+fn remove(all: &mut HashMap<Group, HashMap<Place, Arc<Queue>>>, queue: &Arc<Queue>, why: Refusal) {
+    queue.close(why);
+    let ShareKey { group, topic, partition } = &queue.key;
+    let (Some(queues), place) = (all.get_mut(group), (*topic, partition.to_wire())) else { return };
+    if queues.get(&place).is_some_and(|known| Arc::ptr_eq(known, queue)) {
+        queues.remove(&place);
+    }
+    if queues.is_empty() {
+        all.remove(group);
+    }
+}

@@ -1,0 +1,123 @@
+//! Kafka's five requests to the share coordinator of another broker, each for one share-partition.
+
+use ottla_codec::Str;
+use ottla_links::BrokerLinks;
+use ottla_partitions::Refusal;
+use ottla_protocol::{
+    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
+    delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
+    read_share_group_state_request as read, read_share_group_state_summary_request as summary,
+    write_share_group_state_request as write,
+};
+use ottla_share::{Ask, ShareKey, StateBatch, StateEpoch, Stored, Update};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
+
+pub(super) async fn call(
+    links: &BrokerLinks,
+    to: NodeId,
+    key: &ShareKey,
+    ask: Ask,
+) -> Result<Stored, Refusal> {
+    /// Evaluates to the partition's result.
+    macro_rules! exchange {
+        ($request:ident, $module:ident :: $topic:ident, $partition:expr) => {{
+            let topics =
+                vec![$module::$topic { topic_id: key.topic.0, partitions: vec![$partition] }];
+            let request = $request { group_id: Str::from(&*key.group), topics };
+            let response = links.send(to, &request).await;
+            let response = response.map_err(|error| {
+                Refusal::with_string(ErrorCode::CoordinatorNotAvailable, error.to_string())
+            })?;
+            let result = response.results.into_iter().flat_map(|topic| topic.partitions).next();
+            let result = result.ok_or(ErrorCode::UnknownServerError)?;
+            check(result.error_code, result.error_message.as_deref())?;
+            result
+        }};
+    }
+    let (partition, mut stored) = (key.partition.to_wire(), Stored::default());
+    let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
+    match ask {
+        Ask::Initialize(state_epoch, start) => {
+            let (state_epoch, start_offset) = (epoch(state_epoch), Offset::option_to_wire(start));
+            let data = initialize::PartitionData { partition, state_epoch, start_offset };
+            exchange!(InitializeShareGroupStateRequest, initialize::InitializeStateData, data);
+        }
+        Ask::Read(leader) => {
+            let data = read::PartitionData {
+                partition,
+                leader_epoch: LeaderEpoch::option_to_wire(leader),
+            };
+            let got = exchange!(ReadShareGroupStateRequest, read::ReadStateData, data);
+            let all = got.state_batches.iter();
+            let all = all
+                .map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
+            (stored.state_epoch, stored.records) =
+                (StateEpoch(got.state_epoch), Update::from_wire(got.start_offset, -1, all));
+        }
+        Ask::Summarize => {
+            let data = summary::PartitionData { partition, leader_epoch: -1 };
+            let got =
+                exchange!(ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, data);
+            stored = Stored {
+                state_epoch: StateEpoch(got.state_epoch),
+                leader_epoch: LeaderEpoch::from_wire(got.leader_epoch).unwrap_or_default(),
+                records: Update::from_wire(
+                    got.start_offset,
+                    got.delivery_complete_count,
+                    [].into_iter(),
+                ),
+            };
+        }
+        Ask::Write(state_epoch, leader, update) => {
+            let data = written(
+                partition,
+                epoch(state_epoch),
+                LeaderEpoch::option_to_wire(leader),
+                &update,
+            );
+            exchange!(WriteShareGroupStateRequest, write::WriteStateData, data);
+        }
+        Ask::Delete => {
+            exchange!(
+                DeleteShareGroupStateRequest,
+                delete::DeleteStateData,
+                delete::PartitionData { partition }
+            );
+        }
+    }
+    Ok(stored)
+}
+
+fn written(
+    partition: i32,
+    state_epoch: i32,
+    leader_epoch: i32,
+    update: &Update,
+) -> write::PartitionData {
+    let (start_offset, delivery_complete_count) = update.to_wire();
+    let batch = |(first_offset, last_offset, delivery_state, delivery_count)| write::StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count,
+    };
+    let state_batches = update.batches.iter().map(StateBatch::to_wire).map(batch).collect();
+    write::PartitionData {
+        partition,
+        state_epoch,
+        leader_epoch,
+        start_offset,
+        delivery_complete_count,
+        state_batches,
+    }
+}
+
+fn check(code: i16, message: Option<&str>) -> Result<(), Refusal> {
+    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => {
+            Err(Refusal::with_string(code, message.unwrap_or_else(|| code.message()).to_owned()))
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Share sessions: the partitions that each member fetches from this broker, and the order of its requests.
+//!
+//! A session ends with its last request, or with the connection that opened it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_share::{Group, Member};
+use ottla_types::{ErrorCode, TopicId};
+
+/// A partition as a request names it.
+pub type Place = (TopicId, i32);
+
+/// All share sessions of a broker.
+#[derive(Debug, Default)]
+pub struct Sessions {
+    all: BTreeMap<(Group, Member), Session>,
+    by_connection: BTreeSet<(u64, Group, Member)>,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// Of the next request.
+    epoch: i32,
+    connection: u64,
+    partitions: BTreeSet<Place>,
+}
+
+impl Sessions {
+    /// The epoch of a session's first request.
+    pub const FIRST: i32 = 0;
+    /// The epoch of its last one.
+    pub const LAST: i32 = -1;
+
+    /// Opens a session in place of the member's earlier one.
+    ///
+    /// # Errors
+    /// There are `most` already.
+    pub fn open(
+        &mut self,
+        id: &(Group, Member),
+        connection: u64,
+        most: usize,
+    ) -> Result<(), ErrorCode> {
+        self.remove(id);
+        if most <= self.all.len() {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        self.all.insert(id.clone(), Session { epoch: 1, connection, partitions: BTreeSet::new() });
+        self.by_connection.insert((connection, id.0.clone(), id.1.clone()));
+        Ok(())
+    }
+
+    /// Takes a session's next request.
+    ///
+    /// # Errors
+    /// There is no session, or the request is not its next.
+    pub fn advance(&mut self, id: &(Group, Member), epoch: i32) -> Result<(), ErrorCode> {
+        if epoch == Self::FIRST {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let session = self.all.get_mut(id).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch != session.epoch && epoch != Self::LAST {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        Ok(())
+    }
+
+    /// Changes a session's partitions, and returns them; each request begins with another, so that none starves.
+    pub fn update(
+        &mut self,
+        id: &(Group, Member),
+        added: impl Iterator<Item = Place>,
+        forgotten: impl Iterator<Item = Place>,
+    ) -> Vec<Place> {
+        let Some(session) = self.all.get_mut(id) else { return Vec::new() };
+        session.partitions.extend(added);
+        for place in forgotten {
+            session.partitions.remove(&place);
+        }
+        let mut all = Vec::from_iter(session.partitions.iter().copied());
+        let turn = usize::try_from(session.epoch - 1).unwrap_or(0) % all.len().max(1);
+        all.rotate_left(turn);
+        all
+    }
+
+    /// Whether the member has a session.
+    pub fn has(&self, id: &(Group, Member)) -> bool {
+        self.all.contains_key(id)
+    }
+
+    /// Sessions, and the partitions of all of them.
+    pub fn sizes(&self) -> (usize, usize) {
+        (self.all.len(), self.all.values().map(|session| session.partitions.len()).sum())
+    }
+
+    pub(super) fn has_group(&self, group: &Group) -> bool {
+        let mut from = self.all.range((group.clone(), Member::default())..);
+        from.next().is_some_and(|(id, _)| id.0 == *group)
+    }
+
+    pub(super) fn of_connection(&self, connection: u64) -> Vec<(Group, Member)> {
+        let from = self.by_connection.range((connection, Group::default(), Member::default())..);
+        from.take_while(|it| it.0 == connection).map(|it| (it.1.clone(), it.2.clone())).collect()
+    }
+
+    pub(super) fn remove(&mut self, id: &(Group, Member)) {
+        if let Some(session) = self.all.remove(id) {
+            self.by_connection.remove(&(session.connection, id.0.clone(), id.1.clone()));
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The share coordinators of this broker, and the way to those of others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::ShareConfig;
+use ottla_group::PartitionSet;
+use ottla_links::BrokerLinks;
+use ottla_metadata::ImageDelta;
+use ottla_partitions::{Refusal, ReplicaManager};
+use ottla_record::Compression;
+use ottla_share::{Ask, Redundant, ShardConfig, ShareError, ShareKey, ShareShard, Stored};
+use ottla_types::{ErrorCode, PartitionIndex, TopicId};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{SHARE_TOPIC, remote};
+use crate::coordinator::{self, Coordinator, Kind, Shard};
+use crate::error_code::share_refusal;
+
+/// Where the state of share-partitions is kept.
+pub struct ShareStore {
+    replicas: Arc<ReplicaManager>,
+    links: BrokerLinks,
+    shards: Coordinator<Shares>,
+}
+
+/// None of the share coordinator's settings changes while the broker runs.
+struct Shares(ShareConfig);
+
+impl Kind for Shares {
+    const TOPIC: &'static str = SHARE_TOPIC;
+    const SUBJECT: &'static str = "share-partitions";
+
+    type Machine = ShareShard;
+
+    fn machine(&self) -> ShareShard {
+        let mut config = ShardConfig::default();
+        config.commit_timeout = self.0.write_timeout;
+        config.updates_per_snapshot = self.0.updates_per_snapshot;
+        config.snapshot_age_max = self.0.snapshot_age_max;
+        config.prune_interval = self.0.prune_interval;
+        ShareShard::new(config)
+    }
+
+    fn load_bytes(&self) -> usize {
+        usize::try_from(self.0.load_buffer_bytes).unwrap_or(usize::MAX)
+    }
+
+    fn compression(&self) -> Compression {
+        Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
+    }
+
+    fn not_here(_: (ShareKey, Ask)) -> Result<Stored, ShareError> {
+        Err(ShareError::NotCoordinator)
+    }
+
+    fn carry_out(shard: &Arc<Shard<Self>>, Redundant(before): Redundant) {
+        if let Err(code) = shard.partition().delete_records(before.to_wire()) {
+            tracing::debug!(partition = %shard.index(), %code, "old share state is not deleted");
+        }
+    }
+}
+
+impl ShareStore {
+    pub(super) fn start(replicas: &Arc<ReplicaManager>) -> Self {
+        let node = &replicas.node;
+        Self {
+            replicas: replicas.clone(),
+            links: BrokerLinks::new(node.clone(), "shares"),
+            shards: Coordinator::start(node.clock, Shares(node.config.load().shares.clone())),
+        }
+    }
+
+    pub(super) fn apply(&self, delta: &ImageDelta) {
+        self.shards.follow(&self.replicas, delta);
+        let deleted: Vec<_> = delta.topics_deleted.iter().map(|topic| topic.id).collect();
+        if !deleted.is_empty() {
+            for shard in self.shards.shards() {
+                shard.tell(|shares, _| shares.topics_deleted(&deleted));
+            }
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.shards.close();
+    }
+
+    /// Connections to other brokers.
+    pub fn links(&self) -> &BrokerLinks {
+        &self.links
+    }
+
+    /// The partition of [`SHARE_TOPIC`] for the text of a [`ShareKey`].
+    pub fn partition_of(&self, key: &str) -> PartitionIndex {
+        let node = &self.replicas.node;
+        coordinator::partition_of(
+            node,
+            SHARE_TOPIC,
+            node.config.load().topics.share_log.partitions,
+            key,
+        )
+    }
+
+    /// Asks this broker's coordinator at once, so that requests keep their order.
+    ///
+    /// # Errors
+    /// This broker is not the coordinator, or that refuses.
+    pub fn ask_here(
+        &self,
+        key: ShareKey,
+        ask: Ask,
+    ) -> impl Future<Output = Result<Stored, Refusal>> + use<> {
+        let image = self.replicas.node.image.load();
+        let exists = image
+            .topic_by_id(key.topic)
+            .is_some_and(|it| it.partitions.contains_key(&key.partition));
+        let answer =
+            exists.then(|| self.shards.ask(self.partition_of(&key.to_string()), (key, ask)));
+        async move {
+            let answer = answer.ok_or(ErrorCode::UnknownTopicOrPartition)?.wait().await;
+            answer.unwrap_or(Err(ShareError::NotCoordinator)).map_err(share_refusal)
+        }
+    }
+
+    /// Asks the coordinator once, wherever it is.
+    pub(super) async fn call(&self, key: &ShareKey, ask: Ask) -> Result<Stored, Refusal> {
+        let leader =
+            self.replicas.node.image.load().topic(SHARE_TOPIC).and_then(|topic| {
+                topic.partitions.get(&self.partition_of(&key.to_string()))?.leader
+            });
+        match leader {
+            Some(leader) if leader == self.replicas.node.id() => {
+                self.ask_here(key.clone(), ask).await
+            }
+            Some(leader) => remote::call(&self.links, leader, key, ask).await,
+            None => {
+                let text =
+                    "the topic __share_group_state is not made yet, or its partition has no leader";
+                Err(Refusal::with_text(ErrorCode::CoordinatorNotAvailable, text))
+            }
+        }
+    }
+
+    /// Asks about each of a group's partitions, again and again while errors pass, for a limited time.
+    pub async fn call_all(
+        self: &Arc<Self>,
+        group: &str,
+        partitions: &PartitionSet,
+        ask: impl Fn(TopicId, PartitionIndex) -> Ask,
+    ) -> Vec<(ShareKey, Result<Stored, Refusal>)> {
+        // Less than the group's coordinator waits before it hands the same work out again.
+        let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
+        let (mut calls, mut results) = (JoinSet::new(), Vec::new());
+        for (topic, indexes) in partitions {
+            for partition in indexes {
+                if CALLS_MAX <= calls.len() {
+                    results.extend(calls.join_next().await.and_then(Result::ok));
+                }
+                let key = ShareKey { group: group.into(), topic: *topic, partition: *partition };
+                let (store, ask) = (self.clone(), ask(*topic, *partition));
+                calls.spawn(async move {
+                    let result = store.insist(&key, &ask, deadline).await;
+                    (key, result)
+                });
+            }
+        }
+        results.extend(calls.join_all().await);
+        results.sort_by(|one, other| one.0.cmp(&other.0));
+        results
+    }
+
+    async fn insist(
+        &self,
+        key: &ShareKey,
+        ask: &Ask,
+        deadline: Instant,
+    ) -> Result<Stored, Refusal> {
+        let (mut pause, mut last) = (PAUSE_MIN, ErrorCode::CoordinatorNotAvailable.into());
+        while Instant::now() < deadline {
+            match timeout_at(deadline, self.call(key, ask.clone())).await {
+                Ok(Err(refusal)) if passes(&refusal) => last = refusal,
+                Ok(result) => return result,
+                Err(_) => break,
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+        Err(last)
+    }
+}
+
+/// Whether another attempt may succeed. A coordinator may not know a new topic yet.
+pub(super) fn passes(refusal: &Refusal) -> bool {
+    use ErrorCode as E;
+    matches!(
+        refusal.code,
+        E::NotCoordinator
+            | E::CoordinatorNotAvailable
+            | E::CoordinatorLoadInProgress
+            | E::UnknownTopicOrPartition
+            | E::RequestTimedOut
+    )
+}
+
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Calls for one group at a time.
+const CALLS_MAX: usize = 64;

@@ -1,0 +1,164 @@
+//! Requests, timers and records of share groups; [`crate::share`] decides.
+
+use super::GroupShard;
+use crate::api::{GroupError, Refused, Response, ShareRequest, ShareResponse, StateWork};
+use crate::history::GroupChange;
+use crate::journal::Op;
+use crate::names::{Epoch, GroupId, MemberId, Now, Token};
+use crate::registry::Group;
+use crate::share::{Change, Edit, ShareGroup, check};
+
+impl GroupShard {
+    /// Whether this is a share group, whose state must be deleted before it can be.
+    pub fn is_share_group(&self, id: &GroupId) -> bool {
+        matches!(self.groups.get(id), Some(Group::Share(_)))
+    }
+
+    pub(super) fn share(&mut self, now: Now, id: &GroupId, request: ShareRequest, token: Token) {
+        let mut ops = Vec::new();
+        match self.admit_share(id, &request) {
+            Err(refused) => return self.reply_after_all(token, Response::Share(Err(refused))),
+            Ok(Some(new)) => {
+                self.groups.create(id.clone(), Group::Share(Box::new(new)));
+                ops.push(Op::Created(id.clone()));
+            }
+            Ok(None) => {}
+        }
+        let Self { groups, fx, topics, .. } = self;
+        let group = groups.share_mut(id).expect("a group that was let in is there");
+        let mut edit = Edit { group, records: Vec::new(), ops };
+        let response = match request {
+            ShareRequest::Heartbeat(beat) => {
+                let member = beat.member.clone();
+                if beat.epoch == Epoch::LEFT {
+                    fx.history.note(now, id, GroupChange::Left(member, None));
+                } else if !edit.group.members.contains_key(&member) {
+                    let (client_id, client_host) =
+                        (beat.client_id.clone(), beat.client_host.clone());
+                    fx.history.note(
+                        now,
+                        id,
+                        GroupChange::Joined { member, client_id, client_host },
+                    );
+                }
+                let (response, work) = edit.beat(fx, topics, now, &beat);
+                ShareResponse::Heartbeat(response, work)
+            }
+            ShareRequest::Describe => {
+                ShareResponse::Described(Box::new(edit.group.describe(&*topics.now)))
+            }
+            ShareRequest::Partitions => ShareResponse::Work(StateWork {
+                epoch: edit.group.epoch(),
+                partitions: edit.group.initialized(),
+            }),
+            ShareRequest::Reset(partitions) => {
+                ShareResponse::Work(edit.reset(&fx.config, &*topics.now, now, partitions))
+            }
+            ShareRequest::Initialized { asked, done } => {
+                edit.initialized(&*topics.now, &asked, &done);
+                ShareResponse::Work(StateWork::default())
+            }
+            ShareRequest::Delete(chosen) => {
+                ShareResponse::Work(edit.delete(&fx.config, &*topics.now, now, chosen.as_deref()))
+            }
+            ShareRequest::Deleted(gone) => {
+                edit.deleted(&*topics.now, &gone);
+                ShareResponse::Work(StateWork::default())
+            }
+        };
+        let Edit { records, ops, .. } = edit;
+        self.append_then_reply(records, ops, token, Response::Share(Ok(response)));
+    }
+
+    /// Returns the group if it must be made for the request.
+    fn admit_share(
+        &self,
+        id: &GroupId,
+        request: &ShareRequest,
+    ) -> Result<Option<ShareGroup>, Refused> {
+        let not_found = |text: String| Err(Refused::new(GroupError::GroupIdNotFound, text));
+        let creates = match request {
+            ShareRequest::Heartbeat(beat) => beat.epoch == Epoch(0),
+            other => matches!(other, ShareRequest::Reset(_)),
+        };
+        let new = ShareGroup::new(id.clone());
+        let (group, is_new) = match self.groups.get(id) {
+            _ if id.is_empty() => return Err(GroupError::InvalidGroupId.into()),
+            Some(Group::Share(group)) => (&**group, false),
+            Some(_) => return not_found(format!("Group {id} is not a share group.")),
+            None if !creates => return not_found(format!("Group {id} not found.")),
+            None if !self.has_room_for_group(id) => {
+                return Err(GroupError::CoordinatorNotAvailable.into());
+            }
+            None => (&new, true),
+        };
+        match request {
+            ShareRequest::Heartbeat(beat) => check(group, &self.fx.config, beat)?,
+            ShareRequest::Reset(_) | ShareRequest::Delete(_) if !group.is_empty() => {
+                return Err(GroupError::NonEmptyGroup.into());
+            }
+            _ => {}
+        }
+        Ok(is_new.then_some(new))
+    }
+
+    /// Removes a member whose session has ended.
+    pub(super) fn share_silent(&mut self, id: &GroupId, member: &MemberId) {
+        let Self { groups, fx, topics, .. } = self;
+        let Some(group) = groups.share_mut(id).filter(|it| it.members.contains_key(member)) else {
+            return;
+        };
+        let mut edit = Edit { group, records: Vec::new(), ops: Vec::new() };
+        edit.remove(fx, topics, member);
+        fx.append(edit.records, edit.ops, Vec::new());
+    }
+
+    pub(super) fn undo_share(&mut self, now: Now, id: &GroupId, undo: Change) {
+        if let Change::Member(member, Some(_)) = &undo {
+            self.fx.start_session(now, id, member, self.fx.config.share_times(id).session_timeout);
+        }
+        let group = self.groups.share_mut(id).expect("a changed group is there");
+        group.apply(undo);
+        group.work_has_failed();
+    }
+
+    /// Applies a record from the log.
+    pub(super) fn apply_share(&mut self, id: &GroupId, change: Change) {
+        match self.groups.get_mut(id) {
+            Some(Group::Share(_)) if change == Change::Metadata(None) => {
+                self.groups.replay_remove(id)
+            }
+            Some(Group::Share(group)) => drop(group.apply(change)),
+            _ if change.is_tombstone() => {}
+            // In a compacted log, offsets of an earlier group with this id may still be there.
+            Some(Group::Classic(group)) if !group.is_simple() => {
+                self.fx.counters.skipped_records += 1
+            }
+            Some(Group::Consumer(_) | Group::Foreign(_)) => self.fx.counters.skipped_records += 1,
+            Some(Group::Classic(_)) | None => {
+                let mut group = ShareGroup::new(id.clone());
+                group.apply(change);
+                self.groups.replay_set(id.clone(), Group::Share(Box::new(group)));
+            }
+        }
+    }
+
+    pub(super) fn shares_loaded(&mut self, now: Now) {
+        let mut members = Vec::new();
+        for (id, group) in self.groups.all() {
+            if let Group::Share(group) = group {
+                members.extend(group.members.keys().map(|member| (id.clone(), member.clone())));
+            }
+        }
+        // So that runs can be repeated.
+        members.sort();
+        for (id, member) in members {
+            self.fx.start_session(
+                now,
+                &id,
+                &member,
+                self.fx.config.share_times(&id).session_timeout,
+            );
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! A share group (KIP-932): its members, and which partitions have state at the share coordinators.
+//!
+//! The group is the values of its records. Replay, a decision and its undoing all go through [`ShareGroup::apply`].
+//! Members need not give partitions up before others get them, so they take their target at once.
+
+mod assignor;
+mod heartbeat;
+pub(crate) mod records;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{MonoTime, PartitionIndex, TopicId, Uuid};
+
+use crate::api::{
+    ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, PartitionSet, Record,
+};
+use crate::generated::{
+    ShareGroupCurrentMemberAssignmentValue as Current, ShareGroupMemberMetadataValue as Member,
+    ShareGroupMetadataValue as Metadata, ShareGroupStatePartitionMetadataValue as Partitions,
+    ShareGroupTargetAssignmentMemberValue as Target,
+    ShareGroupTargetAssignmentMetadataValue as TargetEpoch,
+};
+use crate::journal::Op;
+use crate::names::{Epoch, GroupId, MemberId, Topic};
+use crate::topics::Topics;
+
+pub(crate) use heartbeat::check;
+
+/// A share group.
+#[derive(Debug, Default)]
+pub(crate) struct ShareGroup {
+    pub(crate) id: GroupId,
+    metadata: Option<Metadata>,
+    target_epoch: Option<TargetEpoch>,
+    partitions: Option<Partitions>,
+    pub(crate) members: BTreeMap<MemberId, Member>,
+    targets: BTreeMap<MemberId, Target>,
+    currents: BTreeMap<MemberId, Current>,
+    /// The version of the topics for which a heartbeat has found nothing to do.
+    settled_at: Option<u64>,
+    /// Share coordinators may be at work for it until then, so no more work is handed out.
+    busy_until: Option<MonoTime>,
+}
+
+/// One record; `None` is its tombstone.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Change {
+    Metadata(Option<Metadata>),
+    TargetEpoch(Option<TargetEpoch>),
+    Partitions(Option<Partitions>),
+    Member(MemberId, Option<Member>),
+    Target(MemberId, Option<Target>),
+    Current(MemberId, Option<Current>),
+}
+
+/// Changes of one request, with their records.
+pub(crate) struct Edit<'a> {
+    pub(crate) group: &'a mut ShareGroup,
+    pub(crate) records: Vec<Record>,
+    pub(crate) ops: Vec<Op>,
+}
+
+impl Edit<'_> {
+    fn set(&mut self, change: Change) {
+        self.records.push(records::write(&self.group.id, &change));
+        let undo = Box::new(self.group.apply(change));
+        self.ops.push(Op::Share { group: self.group.id.clone(), undo });
+    }
+
+    fn bump(&mut self, metadata_hash: i64) {
+        let epoch = self.group.epoch().next().0;
+        self.set(Change::Metadata(Some(Metadata { epoch, metadata_hash })));
+    }
+}
+
+impl ShareGroup {
+    pub(crate) fn new(id: GroupId) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    /// Applies a record; returns the one that undoes it.
+    pub(crate) fn apply(&mut self, change: Change) -> Change {
+        fn swap<V>(all: &mut BTreeMap<MemberId, V>, id: &MemberId, value: Option<V>) -> Option<V> {
+            match value {
+                Some(value) => all.insert(id.clone(), value),
+                None => all.remove(id),
+            }
+        }
+        use std::mem::replace;
+        self.settled_at = None;
+        match change {
+            Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
+            Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
+            Change::Partitions(new) => Change::Partitions(replace(&mut self.partitions, new)),
+            Change::Member(id, new) => {
+                Change::Member(id.clone(), swap(&mut self.members, &id, new))
+            }
+            Change::Target(id, new) => {
+                Change::Target(id.clone(), swap(&mut self.targets, &id, new))
+            }
+            Change::Current(id, new) => {
+                Change::Current(id.clone(), swap(&mut self.currents, &id, new))
+            }
+        }
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        Epoch(self.metadata.as_ref().map_or(FIRST_EPOCH, |it| it.epoch))
+    }
+
+    fn assignment_epoch(&self) -> Epoch {
+        Epoch(self.target_epoch.as_ref().map_or(FIRST_EPOCH, |it| it.assignment_epoch))
+    }
+
+    fn hash(&self) -> i64 {
+        self.metadata.as_ref().map_or(0, |it| it.metadata_hash)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Kafka's name of its state.
+    pub(crate) fn state(&self) -> &'static str {
+        if self.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    fn subscribed(&self) -> BTreeSet<Topic> {
+        let names = self.members.values().flat_map(|it| &it.subscribed_topic_names);
+        BTreeSet::from_iter(names.map(|name| name.as_str())).into_iter().map(Topic::from).collect()
+    }
+
+    fn target_of(&self, member: &MemberId) -> PartitionSet {
+        let topics = self.targets.get(member).into_iter().flat_map(|it| &it.topic_partitions);
+        set_of(topics.map(|it| (it.topic_id, &it.partitions)))
+    }
+
+    fn assigned_to(&self, member: &MemberId) -> PartitionSet {
+        let topics = self.currents.get(member).into_iter().flat_map(|it| &it.assigned_partitions);
+        set_of(topics.map(|it| (it.topic_id, &it.partitions)))
+    }
+
+    /// Tombstones for the records of an empty group, in the order that Kafka's coordinator demands.
+    pub(crate) fn tombstones(&self) -> impl Iterator<Item = Record> {
+        let all = [Change::TargetEpoch(None), Change::Partitions(None), Change::Metadata(None)];
+        all.into_iter().map(|change| records::write(&self.id, &change))
+    }
+
+    pub(crate) fn describe(&self, topics: &dyn Topics) -> DescribedConsumerGroup {
+        let named = |all: PartitionSet| {
+            Vec::from_iter(all.into_iter().filter_map(|(topic_id, partitions)| {
+                let (topic, partitions) = (topics.name_of(topic_id)?, Vec::from_iter(partitions));
+                Some(ConsumerAssignment { topic_id, topic, partitions })
+            }))
+        };
+        let members = self.members.iter().map(|(id, member)| ConsumerMember {
+            member: id.clone(),
+            instance: None,
+            rack: member.rack_id.as_deref().map(str::to_owned),
+            epoch: Epoch(self.currents.get(id).map_or(0, |it| it.member_epoch)),
+            client_id: member.client_id.to_string(),
+            client_host: member.client_host.to_string(),
+            topics: member.subscribed_topic_names.iter().map(|it| it.as_str().into()).collect(),
+            regex: None,
+            assignment: named(self.assigned_to(id)),
+            target: named(self.target_of(id)),
+            is_classic: false,
+        });
+        DescribedConsumerGroup {
+            group: self.id.clone(),
+            state: self.state(),
+            epoch: self.epoch(),
+            assignment_epoch: self.assignment_epoch(),
+            assignor: "simple".to_owned(),
+            members: members.collect(),
+        }
+    }
+}
+
+fn set_of<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> PartitionSet {
+    let known =
+        |all: &Vec<i32>| all.iter().copied().filter_map(PartitionIndex::from_wire).collect();
+    topics.map(|(id, partitions)| (TopicId(id), known(partitions))).collect()
+}
+
+fn wire(all: &PartitionSet) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    all.iter().map(|(id, partitions)| (id.0, partitions.iter().map(|it| it.to_wire()).collect()))
+}
+
+/// The epoch of a group that has no record yet.
+const FIRST_EPOCH: i32 = 1;

@@ -1,0 +1,134 @@
+//! Kafka's records of `__share_group_state`: snapshots, and updates between them.
+
+use bytes::Bytes;
+use ottla_codec::{DecodeError, Message, Reader, Str, encode_led};
+use ottla_coordinator::Record;
+use ottla_types::{LeaderEpoch, PartitionIndex, TopicId, WallTime};
+
+use crate::api::{ShareKey, StateEpoch};
+use crate::generated::{
+    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue, share_snapshot_value,
+    share_update_value,
+};
+use crate::state::{StateBatch, Stored, Update};
+
+const SNAPSHOT: i16 = 0;
+const UPDATE: i16 = 1;
+
+/// All that a coordinator knows of a share-partition.
+#[derive(Clone, Debug)]
+pub(crate) struct Snapshot {
+    pub(crate) stored: Stored,
+    pub(crate) epoch: i32,
+    /// They differ if it only repeats an older snapshot.
+    pub(crate) created: WallTime,
+    pub(crate) written: WallTime,
+}
+
+/// What a record says.
+#[derive(Clone, Debug)]
+pub(crate) enum Change {
+    Snapshot(Snapshot),
+    Update { snapshot_epoch: i32, leader_epoch: Option<LeaderEpoch>, update: Update },
+    Deleted,
+}
+
+macro_rules! wire_batches {
+    ($module:ident, $update:expr) => {
+        Vec::from_iter($update.batches.iter().map(StateBatch::to_wire).map(
+            |(first_offset, last_offset, delivery_state, delivery_count)| $module::StateBatch {
+                first_offset,
+                last_offset,
+                delivery_state,
+                delivery_count,
+            },
+        ))
+    };
+}
+
+macro_rules! update_of {
+    ($value:expr) => {{
+        let all = $value.state_batches.iter();
+        let all =
+            all.map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
+        Update::from_wire($value.start_offset, $value.delivery_complete_count, all)
+    }};
+}
+
+pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
+    let (id, value) = match change {
+        Change::Deleted => (SNAPSHOT, None),
+        Change::Snapshot(Snapshot { stored, epoch, created, written }) => {
+            let (start_offset, delivery_complete_count) = stored.records.to_wire();
+            let value = ShareSnapshotValue {
+                snapshot_epoch: *epoch,
+                state_epoch: stored.state_epoch.0,
+                leader_epoch: stored.leader_epoch.to_wire(),
+                start_offset,
+                delivery_complete_count,
+                create_timestamp: created.as_millis(),
+                write_timestamp: written.as_millis(),
+                state_batches: wire_batches!(share_snapshot_value, stored.records),
+            };
+            (SNAPSHOT, Some(led(0, &value)))
+        }
+        Change::Update { snapshot_epoch, leader_epoch, update } => {
+            let (start_offset, delivery_complete_count) = update.to_wire();
+            let value = ShareUpdateValue {
+                snapshot_epoch: *snapshot_epoch,
+                leader_epoch: LeaderEpoch::option_to_wire(*leader_epoch),
+                start_offset,
+                delivery_complete_count,
+                state_batches: wire_batches!(share_update_value, update),
+            };
+            (UPDATE, Some(led(0, &value)))
+        }
+    };
+    // Both kinds of key have the same fields.
+    let (group_id, partition) = (Str::from(&*key.group), key.partition.to_wire());
+    Record { key: led(id, &ShareSnapshotKey { group_id, topic_id: key.topic.0, partition }), value }
+}
+
+fn led(lead: i16, message: &impl Message) -> Bytes {
+    encode_led(lead, message, 0).expect("a group's id fits its length field")
+}
+
+/// `None` for a kind of record that this release does not know.
+pub(crate) fn read(
+    key: Bytes,
+    value: Option<Bytes>,
+) -> Result<Option<(ShareKey, Change)>, DecodeError> {
+    let mut reader = Reader::new(key);
+    let id = reader.i16("record id")?;
+    let change = match (id, value) {
+        (SNAPSHOT, None) => Change::Deleted,
+        (SNAPSHOT, Some(value)) => {
+            let value: ShareSnapshotValue = versioned(value)?;
+            let stored = Stored {
+                state_epoch: StateEpoch(value.state_epoch),
+                leader_epoch: LeaderEpoch::from_wire(value.leader_epoch).unwrap_or_default(),
+                records: update_of!(value),
+            };
+            let [created, written] =
+                [value.create_timestamp, value.write_timestamp].map(WallTime::from_millis);
+            Change::Snapshot(Snapshot { stored, epoch: value.snapshot_epoch, created, written })
+        }
+        (UPDATE, Some(value)) => {
+            let value: ShareUpdateValue = versioned(value)?;
+            let leader_epoch = LeaderEpoch::from_wire(value.leader_epoch);
+            let update = update_of!(value);
+            Change::Update { snapshot_epoch: value.snapshot_epoch, leader_epoch, update }
+        }
+        _ => return Ok(None),
+    };
+    let key = ShareSnapshotKey::decode(&mut reader, 0)?;
+    let (group, topic) = (key.group_id.as_str().into(), TopicId(key.topic_id));
+    let partition = PartitionIndex::from_wire(key.partition);
+    Ok(partition.map(|partition| (ShareKey { group, topic, partition }, change)))
+}
+
+fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
+    let mut reader = Reader::new(value);
+    let version = reader.i16("value version")?;
+    M::decode(&mut reader, version)
+}

@@ -1,0 +1,353 @@
+//! The share coordinator of one partition of `__share_group_state`.
+//!
+//! A request sees all earlier ones, and is answered when they and its own record are committed. The topic is not
+//! compacted: each share-partition gets a snapshot now and then, and the records before the oldest of the last snapshots
+//! are deleted.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use ottla_coordinator::{Committed, Journal, Machine, Phase, Step, Writer};
+use ottla_record::{Batch, BatchError, DecompressLimits};
+use ottla_types::{AppendFailure, AppendId, LeaderEpoch, MonoTime, Now, Offset, Token, TopicId};
+
+use crate::api::{Ask, ShareError, ShareKey, StateEpoch};
+use crate::records::{self, Change, Snapshot};
+use crate::state::{Stored, Update};
+
+/// Settings of a share coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardConfig {
+    /// How long a request waits for its record's commit.
+    pub commit_timeout: Duration,
+    /// After so many updates of a share-partition comes a snapshot.
+    pub updates_per_snapshot: u32,
+    /// An older snapshot is written again, so that it does not keep the records after it.
+    pub snapshot_age_max: Duration,
+    /// How often snapshots are renewed and old records deleted.
+    pub prune_interval: Duration,
+}
+
+impl Default for ShardConfig {
+    fn default() -> Self {
+        Self {
+            commit_timeout: Duration::from_secs(5),
+            updates_per_snapshot: 500,
+            snapshot_age_max: Duration::from_secs(300),
+            prune_interval: Duration::from_secs(300),
+        }
+    }
+}
+
+/// The partition's records before this offset may be deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Redundant(pub Offset);
+
+type Answer = Result<Stored, ShareError>;
+
+#[derive(Clone, Debug)]
+struct Entry {
+    snapshot: Snapshot,
+    /// Since the last snapshot.
+    updates: u32,
+}
+
+/// An uncommitted record.
+#[derive(Debug)]
+struct Pending {
+    key: ShareKey,
+    before: Option<Entry>,
+    /// The record is a snapshot or a tombstone, at this offset or later.
+    replaces: Option<(Offset, bool)>,
+}
+
+/// Coordinator of the share-partitions of one partition; a [`Driver`](ottla_coordinator::Driver) runs it.
+#[derive(Debug)]
+pub struct ShareShard {
+    phase: Phase,
+    config: ShardConfig,
+    entries: BTreeMap<ShareKey, Entry>,
+    /// No committed snapshot that is still needed is before its offset here.
+    snapshots: BTreeMap<ShareKey, Offset>,
+    journal: Journal<Pending, (Token, Answer)>,
+    steps: VecDeque<Step<Self>>,
+    end: Offset,
+    high_watermark: Offset,
+    prune_at: Option<MonoTime>,
+    /// Topics that were deleted during the load.
+    deleted: Vec<TopicId>,
+}
+
+impl ShareShard {
+    /// A shard that must be loaded.
+    pub fn new(config: ShardConfig) -> Self {
+        Self {
+            phase: Phase::Loading,
+            config,
+            entries: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            journal: Journal::default(),
+            steps: VecDeque::new(),
+            end: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            prune_at: None,
+            deleted: Vec::new(),
+        }
+    }
+
+    /// Removes the state of all groups for these topics.
+    pub fn topics_deleted(&mut self, topics: &[TopicId]) {
+        if self.phase == Phase::Loading {
+            return self.deleted.extend_from_slice(topics);
+        }
+        let gone = self.entries.keys().filter(|key| topics.contains(&key.topic));
+        for key in Vec::from_iter(gone.cloned()) {
+            self.append(key, Change::Deleted);
+        }
+    }
+
+    fn decide(
+        &self,
+        now: Now,
+        key: &ShareKey,
+        ask: Ask,
+    ) -> Result<(Stored, Option<Change>), ShareError> {
+        let entry = self.entries.get(key);
+        let known = entry.map(|entry| &entry.snapshot.stored);
+        let fences = |epoch: Option<StateEpoch>| match epoch.zip(known) {
+            Some((epoch, known)) if epoch < known.state_epoch => Err(ShareError::FencedState),
+            _ => Ok(()),
+        };
+        Ok(match ask {
+            Ask::Initialize(epoch, start) => {
+                fences(epoch)?;
+                let state_epoch = epoch.or_else(|| Some(known?.state_epoch)).unwrap_or_default();
+                // A repeated request may arrive after the first deliveries.
+                let is_repeated =
+                    start.is_none() && known.is_some_and(|it| it.state_epoch == state_epoch);
+                let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
+                let leader_epoch = known.map(|known| known.leader_epoch).unwrap_or_default();
+                let stored = Stored { state_epoch, leader_epoch, records };
+                (Stored::default(), (!is_repeated).then(|| snapshot(now, entry, stored)))
+            }
+            Ask::Read(leader) => {
+                let entry = led(entry, leader)?;
+                let stored = entry.snapshot.stored.clone();
+                let update = Update { batches: Vec::new(), ..stored.records };
+                let later = leader.filter(|leader| stored.leader_epoch < *leader);
+                (stored, later.map(|leader| self.update(now, entry, leader, update)))
+            }
+            Ask::Summarize => {
+                let mut stored = known.cloned().unwrap_or_default();
+                stored.records.batches.clear();
+                (stored, None)
+            }
+            Ask::Write(epoch, leader, mut update) => {
+                let entry = led(entry, leader)?;
+                fences(epoch)?;
+                let stored = &entry.snapshot.stored;
+                // An update that its sender has given up may arrive after a later one.
+                if update.start.is_some_and(|start| Some(start) < stored.records.start) {
+                    (update.start, update.complete) =
+                        (stored.records.start, stored.records.complete);
+                }
+                (Stored::default(), Some(self.update(now, entry, stored.leader_epoch, update)))
+            }
+            Ask::Delete => (Stored::default(), entry.map(|_| Change::Deleted)),
+        })
+    }
+
+    fn update(&self, now: Now, entry: &Entry, leader_epoch: LeaderEpoch, update: Update) -> Change {
+        if entry.updates < self.config.updates_per_snapshot {
+            let snapshot_epoch = entry.snapshot.epoch;
+            return Change::Update { snapshot_epoch, leader_epoch: Some(leader_epoch), update };
+        }
+        let mut stored = Stored { leader_epoch, ..entry.snapshot.stored.clone() };
+        stored.records.add(&update);
+        snapshot(now, Some(entry), stored)
+    }
+
+    fn append(&mut self, key: ShareKey, change: Change) {
+        let (record, before) = (records::write(&key, &change), self.entries.get(&key).cloned());
+        let replaces = self.apply(&key, change).map(|exists| (self.end, exists));
+        let pending = Pending { key, before, replaces };
+        self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
+    }
+
+    /// Unless it is an update, returns whether the share-partition exists afterwards.
+    fn apply(&mut self, key: &ShareKey, change: Change) -> Option<bool> {
+        match change {
+            Change::Deleted => drop(self.entries.remove(key)),
+            Change::Snapshot(snapshot) => {
+                self.entries.insert(key.clone(), Entry { snapshot, updates: 0 });
+            }
+            // If its snapshot is deleted, a later one follows.
+            Change::Update { leader_epoch, update, .. } => {
+                let Entry { snapshot: Snapshot { stored, .. }, updates } =
+                    self.entries.get_mut(key)?;
+                stored.leader_epoch = stored.leader_epoch.max(leader_epoch.unwrap_or_default());
+                stored.records.add(&update);
+                *updates += 1;
+                return None;
+            }
+        }
+        Some(self.entries.contains_key(key))
+    }
+
+    fn commit(&mut self, key: ShareKey, replaces: Option<(Offset, bool)>) {
+        match replaces {
+            Some((at, true)) => self.snapshots.insert(key, at),
+            Some((_, false)) => self.snapshots.remove(&key),
+            None => None,
+        };
+    }
+
+    fn release(&mut self, now: Now) {
+        while let Some(committed) = self.journal.next_committed(self.high_watermark) {
+            match committed {
+                Committed::Change(Pending { key, replaces, .. }) => self.commit(key, replaces),
+                Committed::Waiting((token, response)) => self.reply(token, response),
+            }
+        }
+        self.prune_at.get_or_insert_with(|| now.mono.after(self.config.prune_interval));
+    }
+
+    fn reply(&mut self, token: Token, response: Answer) {
+        self.steps.push_back(Step::Reply { token, response });
+    }
+
+    fn prune(&mut self, now: Now) {
+        let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
+        self.steps.push_back(Step::Effect(Redundant(oldest)));
+        // Where nothing changes, nothing piles up.
+        let is_fresh = |it: &Entry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
+        if !self.entries.values().any(is_fresh) {
+            return;
+        }
+        let age = self.config.snapshot_age_max;
+        let cold = self.entries.iter().filter(|(_, it)| it.snapshot.written.plus(age) <= now.wall);
+        for (key, old) in Vec::from_iter(cold.map(|(key, it)| (key.clone(), it.snapshot.clone()))) {
+            let renewed = Snapshot { epoch: old.epoch.wrapping_add(1), written: now.wall, ..old };
+            self.append(key, Change::Snapshot(renewed));
+        }
+    }
+}
+
+/// The entry, unless a later leader has read it.
+fn led(entry: Option<&Entry>, leader: Option<LeaderEpoch>) -> Result<&Entry, ShareError> {
+    let entry = entry.ok_or(ShareError::Uninitialized)?;
+    match leader.is_some_and(|leader| leader < entry.snapshot.stored.leader_epoch) {
+        true => Err(ShareError::FencedLeader),
+        false => Ok(entry),
+    }
+}
+
+fn snapshot(now: Now, before: Option<&Entry>, stored: Stored) -> Change {
+    let epoch = before.map_or(0, |entry| entry.snapshot.epoch.wrapping_add(1));
+    Change::Snapshot(Snapshot { stored, epoch, created: now.wall, written: now.wall })
+}
+
+impl Machine for ShareShard {
+    type Request = (ShareKey, Ask);
+    type Response = Answer;
+    type Effect = Redundant;
+
+    fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError> {
+        if batch.header().attributes.is_control() {
+            return Ok(());
+        }
+        for record in batch.records(&DecompressLimits::default())? {
+            let record = record?;
+            // As in Kafka, records of a later release are skipped.
+            if let Some(Ok(Some((key, change)))) =
+                record.key.map(|key| records::read(key, record.value))
+            {
+                let replaces = self.apply(&key, change);
+                self.commit(key, replaces.map(|exists| (batch.header().base_offset, exists)));
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, before: Self, now: Now, end: Offset) {
+        assert!(self.phase == Phase::Loading, "a shard is loaded once");
+        (self.phase, self.end, self.high_watermark) = (Phase::Active, end, end);
+        self.topics_deleted(&before.deleted);
+        self.release(now);
+    }
+
+    fn handle(&mut self, now: Now, (key, ask): Self::Request, token: Token) {
+        let decided = match self.phase {
+            Phase::Loading => return self.reply(token, Err(ShareError::Loading)),
+            Phase::Closed => return self.reply(token, Err(ShareError::NotCoordinator)),
+            Phase::Active => self.decide(now, &key, ask),
+        };
+        let answer = decided.map(|(stored, change)| {
+            change.into_iter().for_each(|change| self.append(key.clone(), change));
+            stored
+        });
+        if let Some((token, answer)) = self.journal.after_all((token, answer)) {
+            self.reply(token, answer);
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Now) {
+        for (token, _) in self.journal.give_up(now.mono) {
+            self.reply(token, Err(ShareError::Unavailable));
+        }
+        if self.prune_at.is_some_and(|at| at <= now.mono) {
+            self.prune_at = Some(now.mono.after(self.config.prune_interval));
+            self.prune(now);
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<MonoTime> {
+        self.journal.give_up_at().into_iter().chain(self.prune_at).min()
+    }
+
+    fn poll(&mut self) -> Option<Step<Self>> {
+        self.steps.pop_front().or_else(|| {
+            let (id, writer, records) = self.journal.next_append()?;
+            Some(Step::Append { id, writer, records })
+        })
+    }
+
+    fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
+        self.end = end;
+        self.journal.appended(id, end, now.mono, self.config.commit_timeout);
+        self.release(now);
+    }
+
+    fn append_failed(&mut self, _: Now, id: AppendId, failure: AppendFailure) {
+        let failed = self.journal.failed_with_later(id);
+        for Pending { key, before, .. } in failed.changes.into_iter().rev() {
+            match before {
+                Some(before) => self.entries.insert(key, before),
+                None => self.entries.remove(&key),
+            };
+        }
+        failed.waiting.into_iter().for_each(|(token, _)| self.reply(token, Err(failure.into())));
+    }
+
+    fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
+        if self.phase == Phase::Active && self.high_watermark < high_watermark {
+            self.high_watermark = high_watermark;
+            self.release(now);
+        }
+    }
+
+    fn close(&mut self, _: Now) {
+        (self.phase, self.prune_at) = (Phase::Closed, None);
+        for (token, _) in self.journal.close() {
+            self.reply(token, Err(ShareError::NotCoordinator));
+        }
+    }
+}
+
+/// Records share an append up to this size, which is half of what a topic takes by default.
+const APPEND_BYTES: usize = 512 << 10;

@@ -1,0 +1,99 @@
+//! The records in flight, as runs of consecutive offsets with one state: the cost of a request does not depend on how
+//! many records it has. What the states mean is decided in [`crate::partition`].
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ottla_types::{MonoTime, Offset};
+
+use crate::api::Member;
+use crate::state::DeliveryState;
+
+/// Counts the changes of a share-partition that must be stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Revision(pub(crate) u64);
+
+/// Consecutive records in one state.
+#[derive(Clone, Debug)]
+pub(crate) struct Span {
+    pub(crate) end: Offset,
+    pub(crate) state: DeliveryState,
+    /// The member that holds these available records, and until when.
+    pub(crate) lock: Option<(Member, MonoTime)>,
+    pub(crate) deliveries: u16,
+    /// The number of records with which they were first delivered.
+    pub(crate) width: u64,
+    /// The last change of `state`, or the last release.
+    pub(crate) changed: Revision,
+}
+
+impl Span {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state != DeliveryState::Available
+    }
+
+    pub(crate) fn is_held_by(&self, member: &Member) -> bool {
+        self.lock.as_ref().is_some_and(|(holder, _)| holder == member)
+    }
+}
+
+/// Spans that cover `start..end` without a gap.
+#[derive(Debug)]
+pub(crate) struct Spans {
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+    pub(crate) all: BTreeMap<Offset, Span>,
+}
+
+impl Spans {
+    pub(crate) fn new(start: Offset) -> Self {
+        Self { start, end: start, all: BTreeMap::new() }
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.end.since(self.start)
+    }
+
+    /// Adds records that were never delivered.
+    pub(crate) fn grow(&mut self, end: Offset) {
+        if self.end < end {
+            let (state, width) = (DeliveryState::Available, end.since(self.end));
+            let span = Span { end, state, lock: None, deliveries: 0, width, changed: Revision(0) };
+            self.all.insert(std::mem::replace(&mut self.end, end), span);
+        }
+    }
+
+    /// Lets a span begin at this offset, if one contains it.
+    fn split(&mut self, at: Offset) {
+        if let Some((_, span)) = self.all.range_mut(..at).next_back().filter(|it| at < it.1.end) {
+            let rest = span.clone();
+            span.end = at;
+            self.all.insert(at, rest);
+        }
+    }
+
+    /// The spans of exactly these records, as far as they are in flight.
+    pub(crate) fn exactly(&mut self, offsets: Range<Offset>) -> impl Iterator<Item = &mut Span> {
+        self.split(offsets.start);
+        self.split(offsets.end);
+        self.all.range_mut(offsets).map(|(_, span)| span)
+    }
+
+    /// The spans that have any of these records.
+    pub(crate) fn touching(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Span> {
+        let before = self.all.range(..offsets.end).rev().map(|(_, span)| span);
+        before.take_while(move |span| offsets.start < span.end)
+    }
+
+    /// Forgets the records before `start`, and the complete ones that follow.
+    pub(crate) fn advance(&mut self, start: Offset) {
+        self.grow(start);
+        self.split(start);
+        while let Some(first) = self.all.first_entry()
+            && (*first.key() < start || first.get().is_complete())
+        {
+            self.start = first.remove().end;
+        }
+        assert!(self.all.is_empty() == (self.start == self.end), "spans cover what is in flight");
+    }
+}

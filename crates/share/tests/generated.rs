@@ -1,0 +1,49 @@
+//! The generated code against the schema table: every message in every version.
+
+use bytes::Bytes;
+use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};
+use ottla_testkit::Memory;
+use ottla_testkit::codec::{Codec, Recoded, Table};
+
+#[global_allocator]
+static MEMORY: Memory = Memory;
+
+const TABLES: &[&str] = &[include_str!("../schemas/share-coordinator.schema")];
+
+fn recode<M: Message + std::fmt::Debug>(bytes: Vec<u8>, version: i16) -> Result<Recoded, String> {
+    let value: M = decode_exact(Bytes::from(bytes), version).map_err(|e| e.to_string())?;
+    let bytes = encode_to_bytes(&value, version).map_err(|e| e.to_string())?;
+    Ok(Recoded { debug: format!("{value:?}"), bytes: bytes.to_vec() })
+}
+
+fn decodes<M: Message>(bytes: Bytes, version: i16) -> bool {
+    M::decode(&mut Reader::new(bytes), version).is_ok()
+}
+
+fn table() -> Table {
+    macro_rules! codecs {
+        ($($name:ident)*) => {
+            [$(codec::<ottla_share::generated::$name>(),)*]
+        };
+    }
+    Table::new(TABLES, &ottla_share::for_each_message!(codecs))
+}
+
+fn codec<M: Message + std::fmt::Debug>() -> Codec {
+    Codec { name: M::NAME, versions: M::VERSIONS, recode: recode::<M>, decode: decodes::<M> }
+}
+
+#[test]
+fn every_message_survives_a_round_trip() {
+    table().check_round_trips("ottla-share", 100);
+}
+
+#[test]
+fn versions_that_do_not_exist_are_errors() {
+    table().check_foreign_versions();
+}
+
+#[test]
+fn damaged_bytes_take_little_memory_and_never_panic() {
+    table().check_damaged("ottla-share", 100_000, 1 << 20);
+}

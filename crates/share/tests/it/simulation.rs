@@ -1,0 +1,327 @@
+//! Members, a leader and a share coordinator, all of which die, with a network that loses, delays and repeats requests.
+//!
+//! What must hold: a record whose acknowledgement was confirmed never comes again; no record is with two members of
+//! one leader within its lock; delivery counts never fall; and in the end every record was accepted, rejected, or
+//! delivered as often as it may be.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_coordinator::{Driver, Log, Output, Record, Writer, replay};
+use ottla_record::Compression;
+use ottla_share::{
+    Ack, Ask, Member, Mode, Redundant, Revision, Rules, ShardConfig, ShareKey, SharePartition,
+    ShareShard, StateEpoch,
+};
+use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_types::{
+    AppendFailure, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId, WallTime,
+};
+
+const RECORDS: u64 = 300;
+
+/// The coordinator's partition: its batches, with their ends.
+#[derive(Default)]
+struct StateLog {
+    batches: Vec<(Offset, Bytes)>,
+    start: Offset,
+    committed: Offset,
+    fails: bool,
+}
+
+impl StateLog {
+    fn end(&self) -> Offset {
+        self.batches.last().map_or(self.start, |last| last.0)
+    }
+}
+
+impl Log for StateLog {
+    fn append(
+        &mut self,
+        now: Now,
+        writer: Writer,
+        records: &[Record],
+    ) -> Result<Offset, AppendFailure> {
+        if self.fails {
+            return Err(AppendFailure::Unavailable);
+        }
+        let mut batch =
+            writer.batch(records, Compression::None, now.wall.timestamp()).unwrap().to_vec();
+        batch[..8].copy_from_slice(&self.end().to_wire().to_be_bytes());
+        self.batches.push((self.end().plus(records.len() as u64), batch.into()));
+        Ok(self.end())
+    }
+
+    fn high_watermark(&self) -> Offset {
+        self.committed
+    }
+}
+
+/// Which leader has asked, and for which revision, unless it reads.
+type Caller = (LeaderEpoch, Option<Revision>);
+
+#[derive(Clone, Default)]
+struct Seen {
+    deliveries: u16,
+    /// Member, leader and end of the last lock.
+    lock: Option<(usize, LeaderEpoch, MonoTime)>,
+    is_ended_by_a_member: bool,
+    is_confirmed: bool,
+}
+
+struct World {
+    random: Random,
+    now: Now,
+    rules: Rules,
+    log: StateLog,
+    coordinator: Driver<ShareShard, Caller>,
+    network: Vec<(Caller, Ask)>,
+    epoch: LeaderEpoch,
+    leader: Option<SharePartition>,
+    held: [Vec<Range<Offset>>; 4],
+    unconfirmed: BTreeMap<Revision, Vec<Range<Offset>>>,
+    seen: Vec<Seen>,
+}
+
+fn shard() -> ShareShard {
+    let mut config = ShardConfig::default();
+    (config.updates_per_snapshot, config.prune_interval, config.snapshot_age_max) =
+        (7, Duration::from_secs(9), Duration::from_secs(9));
+    ShareShard::new(config)
+}
+
+fn key() -> ShareKey {
+    ShareKey { group: "g".into(), topic: TopicId::default(), partition: PartitionIndex(0) }
+}
+
+fn member(number: usize) -> Member {
+    number.to_string().as_str().into()
+}
+
+fn places(offsets: &Range<Offset>) -> Range<usize> {
+    offsets.start.0.try_into().unwrap()..offsets.end.0.try_into().unwrap()
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut rules = Rules::default();
+        rules.in_flight_max = 40;
+        let mut world = Self {
+            random: Random::new(seed),
+            now: Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1) },
+            rules,
+            log: StateLog::default(),
+            coordinator: Driver::new(shard(), LeaderEpoch::default()),
+            network: Vec::new(),
+            epoch: LeaderEpoch::default().next(),
+            leader: None,
+            held: Default::default(),
+            unconfirmed: BTreeMap::new(),
+            seen: vec![Seen::default(); places(&(Offset(0)..Offset(RECORDS))).end],
+        };
+        world.replace_coordinator();
+        world.coordinator.handle(
+            world.now,
+            (key(), Ask::Initialize(Some(StateEpoch(1)), Some(Offset(0)))),
+            Caller::default(),
+        );
+        world.drive();
+        world.log.committed = world.log.end();
+        world
+    }
+
+    /// Any number of the uncommitted batches survive.
+    fn replace_coordinator(&mut self) {
+        while self.log.committed < self.log.end() && self.random.once_in(2) {
+            self.log.batches.pop();
+        }
+        let mut machine = shard();
+        for (_, batch) in &self.log.batches {
+            replay(&mut machine, Offset::ZERO, batch.clone()).unwrap();
+        }
+        self.log.committed = self.log.end();
+        self.coordinator = Driver::new(shard(), LeaderEpoch::default());
+        self.coordinator.replayed(machine, self.log.end());
+        self.drive();
+    }
+
+    fn drive(&mut self) {
+        while let Some(output) = self.coordinator.poll(self.now, &mut self.log) {
+            match output {
+                Output::Effect(Redundant(before)) => {
+                    assert!(before <= self.log.committed);
+                    self.log.batches.retain(|(end, _)| before < *end);
+                    self.log.start = self.log.start.max(before);
+                }
+                Output::Reply { caller: (epoch, revision), response: Ok(stored) }
+                    if epoch == self.epoch =>
+                {
+                    let Some(revision) = revision else {
+                        let records = stored.records;
+                        self.leader.get_or_insert_with(|| {
+                            SharePartition::new(records.start.unwrap(), &records.batches)
+                        });
+                        continue;
+                    };
+                    self.leader.as_mut().unwrap().saved(revision);
+                    for (_, all) in self.unconfirmed.extract_if(..=revision, |_, _| true) {
+                        all.iter()
+                            .flat_map(places)
+                            .for_each(|at| self.seen[at].is_confirmed = true);
+                    }
+                }
+                Output::Reply { .. } => {}
+            }
+        }
+    }
+
+    fn fetch(&mut self, number: usize) {
+        let Some(leader) = &mut self.leader else { return };
+        let records = u32::try_from(self.random.below(12)).unwrap() + 1;
+        let Some(wanted) = leader.wanted(&self.rules, records).filter(|it| it.start.0 < RECORDS)
+        else {
+            return;
+        };
+        let end = Offset(wanted.end.0.next_multiple_of(5).min(RECORDS));
+        let mode = *self.random.choose(&[Mode::BatchOptimized, Mode::RecordLimit]);
+        let got = leader.acquire(self.now.mono, &self.rules, &member(number), mode, wanted, end);
+        assert!(
+            mode != Mode::RecordLimit
+                || got.iter().flat_map(|it| places(&it.offsets)).count() <= records as usize
+        );
+        for one in got {
+            for seen in &mut self.seen[places(&one.offsets)] {
+                assert!(!seen.is_confirmed, "{one:?} comes again");
+                assert!(seen.deliveries <= one.deliveries, "{one:?} after {}", seen.deliveries);
+                assert!(one.deliveries <= self.rules.deliveries_max, "{one:?} is too often");
+                assert!(
+                    seen.lock
+                        .is_none_or(|(_, epoch, end)| epoch < self.epoch || end <= self.now.mono),
+                    "{one:?} is locked"
+                );
+                (seen.deliveries, seen.lock) = (
+                    one.deliveries,
+                    Some((number, self.epoch, self.now.mono.after(self.rules.lock))),
+                );
+            }
+            self.held[number].push(one.offsets);
+        }
+    }
+
+    fn acknowledge(&mut self, number: usize) {
+        let (Some(leader), Some(mut offsets)) = (&mut self.leader, self.held[number].pop()) else {
+            return;
+        };
+        let rest = offsets.start.plus(1 + self.random.below(offsets.end.since(offsets.start)))
+            ..offsets.end;
+        offsets.end = rest.start;
+        self.held[number].extend((!rest.is_empty()).then_some(rest));
+        let ack = *self.random.choose(&[
+            Ack::Accept,
+            Ack::Accept,
+            Ack::Accept,
+            Ack::Release,
+            Ack::Reject,
+            Ack::Renew,
+        ]);
+        let acks = [(offsets.clone(), ack)];
+        let Ok(revision) = leader.acknowledge(self.now.mono, &self.rules, &member(number), &acks)
+        else {
+            return;
+        };
+        for seen in &mut self.seen[places(&offsets)] {
+            // An acknowledgement of a record that is long complete succeeds, whichever member held it.
+            let was_held = seen.lock.take_if(|lock| lock.0 == number).is_some();
+            seen.is_ended_by_a_member |= was_held && matches!(ack, Ack::Accept | Ack::Reject);
+            if was_held && ack == Ack::Renew {
+                seen.lock = Some((number, self.epoch, self.now.mono.after(self.rules.lock)));
+            }
+        }
+        match ack {
+            Ack::Accept | Ack::Reject => {
+                self.unconfirmed.entry(revision).or_default().push(offsets)
+            }
+            Ack::Renew => self.held[number].insert(0, offsets),
+            Ack::Release | Ack::Gap => {}
+        }
+    }
+
+    fn send(&mut self) {
+        match &self.leader {
+            None => self.network.push(((self.epoch, None), Ask::Read(Some(self.epoch)))),
+            Some(leader) => self.network.extend(leader.unsaved().map(|(revision, update)| {
+                (
+                    (self.epoch, Some(revision)),
+                    Ask::Write(Some(StateEpoch(1)), Some(self.epoch), update),
+                )
+            })),
+        }
+    }
+
+    fn step(&mut self, has_faults: bool) {
+        let number = self.random.index(self.held.len());
+        match self.random.below(if has_faults { 100 } else { 94 }) {
+            0..20 => self.fetch(number),
+            20..45 => self.acknowledge(number),
+            45..60 => self.send(),
+            60..76 if !self.network.is_empty() => {
+                let (caller, ask) = self.network.swap_remove(self.random.index(self.network.len()));
+                self.coordinator.handle(self.now, (key(), ask), caller);
+            }
+            76..86 => self.log.committed = self.log.end(),
+            86..94 => {
+                let time = Duration::from_millis(self.random.below(6000));
+                self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.plus(time) };
+                self.leader.iter_mut().for_each(|it| it.handle_timeout(self.now.mono, &self.rules));
+                self.coordinator.handle_timeout(self.now);
+            }
+            94 => {
+                (self.epoch, self.leader, self.unconfirmed) =
+                    (self.epoch.next(), None, BTreeMap::new())
+            }
+            95 => self.replace_coordinator(),
+            96 => self.network.extend(self.network.first().cloned()),
+            97 => drop(self.network.pop()),
+            98 => {
+                self.leader
+                    .iter_mut()
+                    .for_each(|it| _ = it.release_all(&self.rules, &member(number)));
+                self.seen.iter_mut().for_each(|it| _ = it.lock.take_if(|lock| lock.0 == number));
+                self.held[number].clear();
+            }
+            _ => {}
+        }
+        self.log.fails = has_faults && self.random.once_in(20);
+        self.drive();
+    }
+
+    fn is_done(&self) -> bool {
+        self.leader
+            .as_ref()
+            .is_some_and(|it| it.is_idle() && it.in_flight().start == Offset(RECORDS))
+    }
+}
+
+#[test]
+fn nothing_is_lost_and_nothing_confirmed_comes_again() {
+    let (first, mut pruned) = (seed(1), 0);
+    for seed in first..first + cases(300) {
+        let _again = Replay::with(format!(
+            "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-share --test it"
+        ));
+        let mut world = World::new(seed);
+        (0..1500).for_each(|_| world.step(true));
+        let ends = (0..100_000).any(|_| {
+            world.step(false);
+            world.is_done()
+        });
+        assert!(ends, "the queue stands still");
+        let lost =
+            |it: &Seen| !it.is_ended_by_a_member && it.deliveries < world.rules.deliveries_max;
+        assert_eq!(world.seen.iter().position(lost), None, "a record is lost");
+        pruned += world.log.start.0;
+    }
+    assert!(0 < pruned, "old state is never deleted");
+}
