@@ -287,8 +287,7 @@ final class Queues {
             if (arguments.has("records")) {
                 scene.create(1, 1, "delivery.count.limit=10").produce(arguments.path("records").asInt(), 0);
             }
-            // In the other mode the client fetches ahead, and may take again what it has just released.
-            try (var member = scene.member("share.acquire.mode=record_limit")) {
+            try (var member = scene.member()) {
                 scene.take(member, arguments.path("letters").asText());
             }
             return Driver.JSON.valueToTree(String.join("; ", scene.lines));

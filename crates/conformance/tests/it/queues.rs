@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, Setup, ensure_java};
 use ottla_testkit::{Cluster, Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
 use serde_json::json;
@@ -133,11 +133,20 @@ fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
         Driver::start(broker.bootstrap())?.call(&command)
     };
     assert_eq!(turn(&broker, json!({"records": 5, "letters": "axjx"}))?, "0x1 1x1 2x1 3x1 4x1");
-    for (kind, letters, got) in [(Kind::Kafka, "xax", "1x2 3x2 4x2"), (Kind::Ottla, "a", "1x3 4x3")]
+    let mut before = 1;
+    for (kind, letters, offsets) in
+        [(Kind::Kafka, "xax", &[1, 3, 4][..]), (Kind::Ottla, "a", &[1, 4])]
     {
         broker.stop()?;
         broker.start_as(kind)?;
-        assert_eq!(turn(&broker, json!({"letters": letters}))?, got, "{}", broker.tail());
+        let got = turn(&broker, json!({"letters": letters}))?;
+        // The client fetches ahead, and may have taken once more what it has just released.
+        let is_got = |count: &u32| {
+            got == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")
+        };
+        before = (before + 1..=before + 2)
+            .find(is_got)
+            .with_context(|| format!("{got} after {before} deliveries\n{}", broker.tail()))?;
     }
     Ok(())
 }
