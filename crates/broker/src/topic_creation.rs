@@ -41,7 +41,7 @@ impl TopicCreation {
         }
         let creation = self.clone();
         tokio::spawn(async move {
-            creation.create(&creation.request(&fresh)).await;
+            creation.create(creation.with_defaults(&fresh)).await;
             let mut creating = creation.creating.lock();
             fresh.iter().for_each(|topic| {
                 creating.remove(topic);
@@ -49,32 +49,38 @@ impl TopicCreation {
         });
     }
 
-    async fn create(&self, request: &CreateTopicsRequest) {
-        match self.forwarder.send(request).await {
-            Ok(response) => {
-                for topic in response.topics {
-                    let code = ErrorCode::from_code(topic.error_code);
-                    let done = [Some(ErrorCode::None), Some(ErrorCode::TopicAlreadyExists)];
-                    if !done.contains(&code) {
-                        let (name, why) = (&topic.name, topic.error_message.as_deref());
-                        let code = code.unwrap_or(ErrorCode::UnknownServerError);
-                        let key = match topic.name.as_str() {
-                            OFFSETS_TOPIC => "offsets.topic.replication.factor",
-                            TRANSACTION_TOPIC => "transaction.state.log.replication.factor",
-                            SHARE_TOPIC => "share.coordinator.state.topic.replication.factor",
-                            _ => "default.replication.factor",
-                        };
-                        let advice = (code == ErrorCode::InvalidReplicationFactor)
-                            .then(|| format!("lower {key} to the number of brokers"));
-                        tracing::warn!(%name, %code, why, advice, "a topic could not be created automatically");
-                    }
-                }
+    /// Creates topics; returns those that the controller has refused, with its reasons.
+    pub(crate) async fn create(&self, topics: Vec<CreatableTopic>) -> Vec<(Str, String)> {
+        let timeout = self.node.config.load().network.request_timeout;
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
+        let answered = self.forwarder.send(&request).await.map(|it| it.topics);
+        let answered = answered.inspect_err(
+            |error| tracing::warn!(%error, "topics could not be created automatically"),
+        );
+        let mut refused = Vec::new();
+        for topic in answered.unwrap_or_default() {
+            let code =
+                ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            if [ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&code) {
+                continue;
             }
-            Err(error) => tracing::warn!(%error, "topics could not be created automatically"),
+            let (name, why) = (topic.name, topic.error_message.as_deref());
+            let key = match name.as_str() {
+                OFFSETS_TOPIC => "offsets.topic.replication.factor",
+                TRANSACTION_TOPIC => "transaction.state.log.replication.factor",
+                SHARE_TOPIC => "share.coordinator.state.topic.replication.factor",
+                _ => "default.replication.factor",
+            };
+            let advice = (code == ErrorCode::InvalidReplicationFactor)
+                .then(|| format!("lower {key} to the number of brokers"));
+            tracing::warn!(%name, %code, why, advice, "a topic could not be created automatically");
+            refused.push((name, why.unwrap_or_else(|| code.message()).to_owned()));
         }
+        refused
     }
 
-    fn request(&self, topics: &[TopicName]) -> CreateTopicsRequest {
+    fn with_defaults(&self, topics: &[TopicName]) -> Vec<CreatableTopic> {
         let config = self.node.config.load();
         let topics = topics.iter().map(|name| {
             if &**name == OFFSETS_TOPIC {
@@ -113,12 +119,7 @@ impl TopicCreation {
             }
             creatable(name, config.topics.partitions, config.topics.replication_factor, &[])
         });
-        CreateTopicsRequest {
-            topics: topics.collect(),
-            timeout_ms: i32::try_from(config.network.request_timeout.as_millis())
-                .unwrap_or(i32::MAX),
-            ..Default::default()
-        }
+        topics.collect()
     }
 }
 

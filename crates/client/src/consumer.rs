@@ -4,7 +4,7 @@
 //! leader delays only its own partitions. There is no group membership (see
 //! [`crate::GroupConsumer`]). The next fetch is sent while the program handles the records of the last.
 
-mod records;
+pub(crate) mod records;
 mod session;
 mod tasks;
 

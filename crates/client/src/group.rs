@@ -28,6 +28,7 @@ use crate::tries::{Passing, Tries};
 use crate::waits::Waiting;
 use classic::Basis;
 use heartbeat::TopicIds;
+pub(crate) use heartbeat::new_member_id;
 pub(crate) use member::by_topic;
 use member::{Member, Offsets, Partitions};
 use tasks::Tasks;

@@ -2,8 +2,8 @@
 //!
 //! [`Client`] gets to know a cluster through a bootstrap address, and keeps one [`Connection`] to
 //! each broker, with the API versions negotiated for it. [`Admin`] has the administrative calls,
-//! [`Producer`] and [`Consumer`] write and read records, and [`GroupConsumer`] reads as a member of
-//! a group.
+//! [`Producer`] and [`Consumer`] write and read records, [`GroupConsumer`] reads as a member of
+//! a group, and [`ShareConsumer`] takes records from a queue.
 //!
 //! Errors contain the request, the cause and a hint; see [`ClientError`].
 
@@ -25,6 +25,7 @@ mod producer;
 mod reach;
 mod security;
 mod settings;
+mod share;
 mod tokens;
 mod tries;
 mod waits;
@@ -32,11 +33,11 @@ mod waits;
 pub use admin::{
     Admin, AlterOp, ClientQuotas, ClusterDescription, ConfigAlteration, ConfigEntry,
     ConfigResource, ConfigSource, ConfigSynonym, ConsumerMember, CreatedTopic, Election, Feature,
-    FeatureUpgrade, GroupDescription, GroupListing, GroupMember, GroupOffset, LogDir,
+    FeatureUpgrade, GroupDescription, GroupListing, GroupMember, GroupOffset, InFlight, LogDir,
     LogDirReplica, NewTopic, Node, OffsetAt, OffsetSpec, PartitionOutcome, PartitionProducer,
     QuorumDescription, QuorumReplica, QuotaMatch, QuotaType, Reassignment, ResourceType,
-    ScramAlteration, ScramCredential, ScramMechanism, ShareOffset, TopicPartition,
-    TransactionDescription, TransactionListing,
+    ScramAlteration, ScramCredential, ScramMechanism, ShareOffset, StreamsGroup, StreamsMember,
+    StreamsTasks, Subtopology, TopicPartition, TransactionDescription, TransactionListing,
 };
 pub use api::Request;
 pub use client::{Client, ClientOptions};
@@ -53,5 +54,6 @@ pub use producer::{
 };
 pub use security::{Security, SecurityError, certificate_hint, identity_provider};
 pub use settings::{SettingError, Settings};
+pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;
 pub use waits::{Waiting, Waits};

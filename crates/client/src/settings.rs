@@ -9,7 +9,7 @@ use ottla_types::HostPort;
 
 use crate::{
     Acks, ClientOptions, ConsumerOptions, GroupOptions, GroupProtocol, OffsetSpec, ProducerOptions,
-    Security, SecurityError,
+    Security, SecurityError, ShareOptions,
 };
 
 /// Options of a client, its producers and its consumers.
@@ -24,6 +24,8 @@ pub struct Settings {
     pub consumer: ConsumerOptions,
     /// For members of groups.
     pub group: GroupOptions,
+    /// For members of share groups.
+    pub share: ShareOptions,
 }
 
 /// Why settings cannot be used.
@@ -70,8 +72,8 @@ const KEYS: &[(&str, Setter)] = &[
     ("transactional.id", |all, text| parsed(text).map(|it| all.producer.transactional_id = Some(it))),
     ("transaction.timeout.ms", |all, text| millis(text).map(|it| all.producer.transaction_timeout = it)),
     ("fetch.min.bytes", |all, text| parsed(text).map(|it| all.consumer.min_bytes = it)),
-    ("fetch.max.bytes", |all, text| parsed(text).map(|it| all.consumer.max_bytes = it)),
-    ("fetch.max.wait.ms", |all, text| millis(text).map(|it| all.consumer.max_wait = it)),
+    ("fetch.max.bytes", |all, text| parsed(text).map(|it| all.consumer.max_bytes = it).and_then(|()| parsed(text)).map(|it| all.share.max_bytes = it)),
+    ("fetch.max.wait.ms", |all, text| millis(text).map(|it| (all.consumer.max_wait, all.share.max_wait) = (it, it))),
     ("max.partition.fetch.bytes", |all, text| parsed(text).map(|it| all.consumer.partition_max_bytes = it)),
     ("auto.offset.reset", |all, text| reset(text).map(|it| all.consumer.reset = it)),
     ("isolation.level", |all, text| committed_only(text).map(|it| all.consumer.read_committed = it)),
@@ -82,7 +84,17 @@ const KEYS: &[(&str, Setter)] = &[
     ("enable.auto.commit", |all, text| truth(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
     ("partition.assignment.strategy", |all, text| assignor(text).map(|it| all.group.protocol = it)),
     ("group.protocol", |all, text| protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
+    ("max.poll.records", |all, text| parsed::<std::num::NonZeroU32>(text).map(|it| all.share.max_records = it.get())),
+    ("share.acquire.mode", |all, text| is_record_limit(text).map(|it| all.share.is_record_limit = it)),
 ];
+
+fn is_record_limit(text: &str) -> Result<bool, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "record_limit" => Ok(true),
+        "batch_optimized" => Ok(false),
+        _ => Err("batch_optimized or record_limit"),
+    }
+}
 
 impl Settings {
     /// The defaults of Kafka's Java client, and over them these keys. Other keys are ignored, as there; see
@@ -104,6 +116,7 @@ impl Settings {
             producer,
             consumer: ConsumerOptions::default(),
             group: GroupOptions::default(),
+            share: ShareOptions::default(),
         };
         for (key, set) in KEYS {
             let Some(value) = properties.get(*key) else { continue };

@@ -325,7 +325,7 @@ mod tests {
              log.cleanup.policy=delete:Default"
         );
         assert_eq!(check(&all, "internal.segment.bytes"), "absent");
-        assert_eq!(all.len(), 34);
+        assert_eq!(all.len(), 35);
     }
 
     #[test]

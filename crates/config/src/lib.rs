@@ -43,12 +43,13 @@ mod value;
 pub use address::{Listener, SecurityProtocol, Voter, host_port};
 pub use broker::{
     AuthorizerConfig, Bounded, BrokerConfig, CleanerConfig, CleanupPolicy, ClientAuth, Compression,
-    ConsumerGroups, ControllerConfig, DirConfig, Durability, FetchConfig, GroupConfig, HttpConfig,
-    InternalTopic, IssuerConfig, LifecycleConfig, ListenerSecurity, Listeners, LogConfig,
-    NetworkConfig, OffsetsTopic, ProduceValidation, QuorumConfig, QuotaConfig, QuotaWindow,
-    ReplicationConfig, Roles, SaslConfig, ScrubConfig, SecretSource, SecurityConfig, ShareConfig,
-    ShareGroupConfig, ShareStart, StoreConfig, ThrottledReplicas, TimestampType, TlsConfig,
-    TokenConfig, TopicConfig, TopicPolicy, TransactionConfig, effective_topic_texts,
+    ConsumerGroups, ControllerConfig, DEAD_LETTER_TOPIC, DirConfig, Durability, FetchConfig,
+    GroupConfig, HttpConfig, InternalTopic, IssuerConfig, LifecycleConfig, ListenerSecurity,
+    Listeners, LogConfig, NetworkConfig, OffsetsTopic, ProduceValidation, QuorumConfig,
+    QuotaConfig, QuotaWindow, ReplicationConfig, Roles, SaslConfig, ScrubConfig, SecretSource,
+    SecurityConfig, ShareConfig, ShareGroupConfig, ShareStart, StoreConfig, StreamsConfig,
+    ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig, TopicPolicy,
+    TransactionConfig, effective_topic_texts,
 };
 pub use describe::{Described, Provided, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};

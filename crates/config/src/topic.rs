@@ -2,6 +2,7 @@
 //!
 //! Wording and order are Kafka's, because clients show the texts.
 
+use crate::DEAD_LETTER_TOPIC;
 use crate::{
     broker::effective_topic_texts, error::ConfigError, key::Key, settings::Texts, table,
     value::Value,
@@ -70,6 +71,7 @@ pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), Con
         let min = format!("group.{kind}.min.{rest}");
         let max = match key.name {
             "streams.num.standby.replicas" => "group.streams.max.standby.replicas".to_owned(),
+            "streams.num.warmup.replicas" => "group.streams.max.warmup.replicas".to_owned(),
             _ => format!("group.{kind}.max.{rest}"),
         };
         if broker_number(&min, broker).is_some_and(|min| value < min) {
@@ -80,6 +82,9 @@ pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), Con
             let text = format!("{} must be less than or equal to {max}", key.name);
             return Err(ConfigError::rule(text));
         }
+    }
+    if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| name.trim().starts_with("__")) {
+        return Err(ConfigError::rule(format!("{DEAD_LETTER_TOPIC} must not begin with __")));
     }
     for kind in ["consumer", "share", "streams"] {
         let session = format!("{kind}.session.timeout.ms");

@@ -84,16 +84,17 @@ log.retention.check.interval.ms=300000
 
 #[test]
 fn the_table_knows_every_key_of_kafka_4_3() {
-    let own = |name: &str| name.starts_with("ottla.");
+    let of_4_4 = ["deadletterqueue", "warmup.replicas", "recovery.lag", "task.offset"];
+    let own = |name: &str| name.starts_with("ottla.") || of_4_4.iter().any(|it| name.contains(it));
     let keys: Vec<_> = table::broker_keys().filter(|key| !own(key.name)).collect();
     assert_eq!(keys.iter().filter(|key| !key.internal).count(), 340);
     assert_eq!(keys.iter().filter(|key| key.internal).count(), 20);
     let mut names: Vec<_> = table::broker_keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), 378);
+    assert_eq!(names.len(), 385);
     assert_eq!(table::TOPIC.iter().filter(|key| !own(key.name) && !key.internal).count(), 33);
-    assert_eq!(table::GROUP.len(), 17);
+    assert_eq!(table::GROUP.iter().filter(|key| !own(key.name)).count(), 17);
     for keys in [table::TOPIC, table::GROUP, table::CLIENT_METRICS] {
         assert!(keys.is_sorted_by_key(|key| key.name));
     }

@@ -112,7 +112,8 @@ pub struct Entrance {
 }
 
 impl Entrance {
-    fn open(address: &str) -> Self {
+    /// An entrance without a login.
+    pub fn open(address: &str) -> Self {
         Self { address: address.to_owned(), login: None }
     }
 

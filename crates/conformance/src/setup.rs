@@ -25,6 +25,8 @@ const TOOLS: &[(&str, &str)] = &[
     ("kafka-console-consumer", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
     ("kafka-console-share-consumer", "org.apache.kafka.tools.consumer.ConsoleShareConsumer"),
     ("kafka-share-groups", "org.apache.kafka.tools.consumer.group.ShareGroupCommand"),
+    ("kafka-streams-groups", "org.apache.kafka.tools.streams.StreamsGroupCommand"),
+    ("kafka-verifiable-share-consumer", "org.apache.kafka.tools.VerifiableShareConsumer"),
     ("kafka-dump-log", "org.apache.kafka.tools.DumpLogSegments"),
     ("kafka-metadata-shell", "org.apache.kafka.shell.MetadataShell"),
     ("kafka-metadata-quorum", "org.apache.kafka.tools.MetadataQuorumCommand"),

@@ -40,6 +40,14 @@ pub const fn group_error(error: GroupError) -> ErrorCode {
     }
 }
 
+/// The same with the coordinator's text.
+pub(crate) fn group_refusal(refused: ottla_group::Refused) -> Refusal {
+    match (group_error(refused.error), refused.message) {
+        (code, Some(text)) => Refusal::with_string(code, text),
+        (code, None) => code.into(),
+    }
+}
+
 /// The wire code of a coordinator's result for a part of a request; 0 is success.
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(ErrorCode::None, group_error).code()
@@ -76,7 +84,9 @@ pub(crate) fn share_refusal(error: ShareError) -> Refusal {
         ShareError::Uninitialized | ShareError::NeverDelivered => ErrorCode::InvalidRequest,
         ShareError::FencedLeader => ErrorCode::FencedLeaderEpoch,
         ShareError::FencedState => ErrorCode::FencedStateEpoch,
-        ShareError::NotHeld | ShareError::NoRenewals => ErrorCode::InvalidRecordState,
+        ShareError::NotHeld | ShareError::NotInFlight | ShareError::NoRenewals => {
+            ErrorCode::InvalidRecordState
+        }
     };
     Refusal::with_string(code, error.to_string())
 }

@@ -17,7 +17,8 @@ use ottla_config::BrokerConfig;
 use ottla_coordinator::Machine as _;
 use ottla_group::{
     Assignor, CommittedOffset, ConsumerTimes, DeletedTopic, GroupConfig, GroupEvent, GroupId,
-    MigrationPolicy, Request, Response, ShareRequest, ShareResponse, Topic, Topics,
+    MigrationPolicy, Request, Response, ShareRequest, ShareResponse, StreamsRequest,
+    StreamsResponse, Topic, Topics,
 };
 use ottla_log::Admission;
 use ottla_metadata::ImageDelta;
@@ -26,9 +27,11 @@ use ottla_record::Compression;
 use ottla_types::{ErrorCode, PartitionIndex};
 
 use crate::coordinator::{self, Coordinator, CoordinatorAnswer};
+use crate::error_code::group_refusal;
 pub use figures::GroupFigures;
 use kind::{Groups, Settings};
 use ottla_links::SharedImage;
+pub(crate) use topics::configured_groups;
 
 /// The topic that groups and their offsets live in.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -64,6 +67,8 @@ impl Settings {
         core.share_group_size_max = size(config.shares.members_max);
         core.share = topics::share_times(&config.shares.of_group(|_| None));
         core.share_initialize_retry_interval = config.shares.initialize_retry_interval;
+        core.streams_group_size_max = size(config.streams.members_max);
+        core.streams = topics::streams_settings(&config.streams, |_| None);
         core.offset_metadata_max = size(groups.offset_metadata_bytes_max);
         core.offsets_retention = groups.offsets_retention;
         core.offsets_retention_check_interval = groups.offsets_retention_check_interval;
@@ -128,6 +133,10 @@ impl GroupHandle {
         let shares = crate::share::own_configs(image, &config.shares);
         let shares = shares.map(|(group, own)| (GroupId::from(group), topics::share_times(&own)));
         settings.core.share_of_group = Arc::new(shares.collect());
+        let streams = configured_groups(image).map(|(group, own)| {
+            (GroupId::from(group), topics::streams_settings(&config.streams, own))
+        });
+        settings.core.streams_of_group = Arc::new(streams.collect());
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
@@ -167,10 +176,33 @@ impl GroupHandle {
             let Some(Response::Share(result)) = answer.wait().await else {
                 return Err(ErrorCode::NotCoordinator.into());
             };
-            result.map_err(|refused| match (crate::group_error(refused.error), refused.message) {
-                (code, Some(text)) => Refusal::with_string(code, text),
-                (code, None) => code.into(),
-            })
+            result.map_err(group_refusal)
+        }
+    }
+
+    /// Asks about a streams group.
+    ///
+    /// # Errors
+    /// The coordinator refuses.
+    pub fn ask_streams(
+        &self,
+        group: &GroupId,
+        request: StreamsRequest,
+    ) -> impl Future<Output = Result<StreamsResponse, Refusal>> + use<> {
+        let answer = self.ask(group, Request::Streams(group.clone(), request));
+        async move {
+            let Some(Response::Streams(result)) = answer.wait().await else {
+                return Err(ErrorCode::NotCoordinator.into());
+            };
+            match result.map_err(group_refusal)? {
+                StreamsResponse::InvalidRequest(text) => {
+                    Err(Refusal::with_string(ErrorCode::InvalidRequest, text))
+                }
+                StreamsResponse::InvalidTopology(text) => {
+                    Err(Refusal::with_string(ErrorCode::StreamsInvalidTopology, text))
+                }
+                response => Ok(response),
+            }
         }
     }
 

@@ -21,7 +21,8 @@ pub use error_code::{group_code, group_error, txn_error};
 pub use group::{GroupFigures, GroupHandle, OFFSETS_TOPIC};
 pub use producer_ids::ProducerIds;
 pub use share::{
-    Delivery, Order, Place, Queue, Queues, SHARE_TOPIC, Sessions, ShareHandle, ShareStore,
+    Delivery, Meters, Order, Place, Queue, QueueFigures, Queues, SHARE_TOPIC, Sessions,
+    ShareHandle, ShareStore,
 };
 pub use transaction::{
     Entry, ProducerQueues, TRANSACTION_TOPIC, TransactionHandle, Turn, Verifier, outcomes,
@@ -50,7 +51,7 @@ impl Coordinators {
         let groups = GroupHandle::start(replicas);
         let transactions = TransactionHandle::start(replicas, &groups, &links, &producer_ids);
         let verifier = Verifier::new(transactions.clone(), links);
-        let shares = ShareHandle::start(replicas, &groups);
+        let shares = ShareHandle::start(replicas, &groups, forwarder);
         Self { groups, shares, transactions, producer_ids, verifier }
     }
 

@@ -4,25 +4,29 @@
 //! share coordinator, reached through the [`ShareStore`], keeps what the queue must not forget. Here the work that the
 //! group's coordinator has for the share coordinators is carried out.
 
+mod dead_letters;
+mod meters;
 mod queue;
 mod queues;
 mod remote;
 mod sessions;
 mod store;
+mod task;
 
 use std::sync::Arc;
 
 use ottla_config::{ShareConfig, ShareGroupConfig};
 use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
-use ottla_links::SharedImage;
-use ottla_metadata::{ClusterImage, ConfigKind, ImageDelta};
+use ottla_links::{Forwarder, SharedImage};
+use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_partitions::{Refusal, ReplicaManager};
 use ottla_share::{Ask, StateEpoch};
 use ottla_types::{Offset, PartitionIndex, TopicId};
 
-use crate::group::GroupHandle;
+use crate::group::{GroupHandle, configured_groups};
+pub use meters::Meters;
 pub use queue::{Delivery, Order, Queue};
-pub use queues::Queues;
+pub use queues::{QueueFigures, Queues};
 pub use sessions::{Place, Sessions};
 pub use store::ShareStore;
 
@@ -40,9 +44,17 @@ pub struct ShareHandle {
 }
 
 impl ShareHandle {
-    pub(crate) fn start(replicas: &Arc<ReplicaManager>, groups: &GroupHandle) -> Self {
+    pub(crate) fn start(
+        replicas: &Arc<ReplicaManager>,
+        groups: &GroupHandle,
+        forwarder: &Forwarder,
+    ) -> Self {
         let store = Arc::new(ShareStore::start(replicas));
-        Self { queues: Arc::new(Queues::new(replicas, &store)), store, groups: groups.clone() }
+        Self {
+            queues: Arc::new(Queues::new(replicas, &store, forwarder)),
+            store,
+            groups: groups.clone(),
+        }
     }
 
     pub(crate) fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
@@ -112,8 +124,5 @@ pub(crate) fn own_configs<'a>(
     image: &'a ClusterImage,
     broker: &'a ShareConfig,
 ) -> impl Iterator<Item = (&'a str, ShareGroupConfig)> {
-    let groups = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigKind::Group);
-    groups.map(|(resource, own)| {
-        (resource.name.as_str(), broker.of_group(|key| own.get(key).map(|it| &**it)))
-    })
+    configured_groups(image).map(|(group, own)| (group, broker.of_group(own)))
 }

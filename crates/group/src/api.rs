@@ -15,6 +15,7 @@ use crate::names::{
     AppendId, Epoch, GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Token, Topic,
 };
 pub use crate::share_api::*;
+pub use crate::streams_api::*;
 
 /// Why a request or a part of it was refused. Each is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -175,6 +176,8 @@ pub enum Request {
     ConsumerGroupDescribe(Vec<GroupId>),
     /// About a share group.
     Share(GroupId, ShareRequest),
+    /// About a streams group.
+    Streams(GroupId, StreamsRequest),
 }
 
 /// One answer, of the same variant as its request.
@@ -209,6 +212,8 @@ pub enum Response {
     ConsumerGroupDescribe(Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)>),
     /// About a share group.
     Share(Result<ShareResponse, Refused>),
+    /// About a streams group.
+    Streams(Result<StreamsResponse, Refused>),
 }
 
 /// What the shell must do.

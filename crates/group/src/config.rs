@@ -43,6 +43,12 @@ pub struct GroupConfig {
     pub share_of_group: Arc<BTreeMap<GroupId, ConsumerTimes>>,
     /// `group.share.initialize.retry.interval.ms`: work for share coordinators is handed out again after this time.
     pub share_initialize_retry_interval: Duration,
+    /// `group.streams.max.size`.
+    pub streams_group_size_max: usize,
+    /// Settings of streams groups.
+    pub streams: StreamsSettings,
+    /// Those of streams groups that have their own.
+    pub streams_of_group: Arc<BTreeMap<GroupId, StreamsSettings>>,
     /// `offset.metadata.max.bytes`. Compared with the number of UTF-16 units, as in Kafka.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`.
@@ -116,7 +122,42 @@ impl Default for ConsumerTimes {
     }
 }
 
+/// Settings of a streams group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsSettings {
+    /// Its times.
+    pub times: ConsumerTimes,
+    /// `streams.initial.rebalance.delay.ms`: how long an empty group waits for more members.
+    pub initial_delay: Duration,
+    /// `streams.num.standby.replicas`.
+    pub standbys: usize,
+    /// `streams.num.warmup.replicas`: most warm-up tasks at a time; with 0 tasks move at once.
+    pub warmups: usize,
+    /// `streams.acceptable.recovery.lag`.
+    pub recovery_lag: i64,
+    /// `streams.task.offset.interval.ms`.
+    pub offsets_interval: Duration,
+}
+
+impl Default for StreamsSettings {
+    fn default() -> Self {
+        Self {
+            times: ConsumerTimes::default(),
+            initial_delay: Duration::from_secs(3),
+            standbys: 0,
+            warmups: 2,
+            recovery_lag: 10_000,
+            offsets_interval: Duration::from_secs(60),
+        }
+    }
+}
+
 impl GroupConfig {
+    pub(crate) fn streams_of(&self, group: &GroupId) -> &StreamsSettings {
+        self.streams_of_group.get(group).unwrap_or(&self.streams)
+    }
+
     pub(crate) fn share_times(&self, group: &GroupId) -> &ConsumerTimes {
         self.share_of_group.get(group).unwrap_or(&self.share)
     }
@@ -156,6 +197,9 @@ impl Default for GroupConfig {
             share: ConsumerTimes::default(),
             share_of_group: Arc::default(),
             share_initialize_retry_interval: Duration::from_secs(30),
+            streams_group_size_max: usize::MAX,
+            streams: StreamsSettings::default(),
+            streams_of_group: Arc::default(),
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 3600),
             offsets_retention_check_interval: Duration::from_secs(600),

@@ -21,6 +21,8 @@ pub(crate) struct Effects {
     pub(crate) replies: VecDeque<(Token, Response)>,
     pub(crate) journal: Journal,
     pub(crate) counters: Counters,
+    pub(crate) share_rebalances: u64,
+    pub(crate) streams_rebalances: u64,
     pub(crate) history: History,
 }
 
@@ -32,6 +34,8 @@ impl Effects {
             replies: VecDeque::new(),
             journal: Journal::default(),
             counters: Counters::default(),
+            share_rebalances: 0,
+            streams_rebalances: 0,
             history: History::default(),
         }
     }

@@ -48,6 +48,7 @@ pub(crate) fn refuse(request: Request, error: GroupError) -> Response {
             groups.into_iter().map(|group| (group, Err(error.into()))).collect(),
         ),
         Request::Share(..) => Response::Share(Err(error.into())),
+        Request::Streams(..) => Response::Streams(Err(error.into())),
         Request::DeleteGroups(groups) => {
             Response::DeleteGroups(groups.into_iter().map(|group| (group, Err(error))).collect())
         }
@@ -86,6 +87,7 @@ pub(crate) fn fail(response: Response, error: GroupError) -> Response {
             groups.into_iter().map(|(group, _)| (group, Err(error.into()))).collect(),
         ),
         Response::Share(_) => Response::Share(Err(error.into())),
+        Response::Streams(_) => Response::Streams(Err(error.into())),
         Response::DeleteGroups(groups) => Response::DeleteGroups(
             groups.into_iter().map(|(group, _)| (group, Err(error))).collect(),
         ),

@@ -31,6 +31,8 @@ pub(crate) enum Op {
     Consumer { group: GroupId, undo: Undo },
     /// A share group has changed.
     Share { group: GroupId, undo: Box<crate::share::Change> },
+    /// A streams group has changed.
+    Streams { group: GroupId, undo: Box<crate::streams::Change> },
     /// A group was created.
     Created(GroupId),
     /// A group was removed.

@@ -1,4 +1,5 @@
-//! Kafka's group coordinator, classic, consumer (KIP-848) and share groups (KIP-932), as a pure state machine.
+//! Kafka's group coordinator, classic, consumer (KIP-848), share (KIP-932) and streams groups (KIP-1071), as a pure state
+//! machine.
 //!
 //! A [`GroupShard`] holds the groups of one partition of `__consumer_offsets`: their members,
 //! leaders and generations, and the offsets they have committed. It does no I/O and reads neither a
@@ -21,7 +22,7 @@
 //! append fails, its changes and all later ones are undone.
 //!
 //! The caller authorizes requests, provides the topics ([`Topics`]), and decodes and encodes
-//! messages. Streams groups (KIP-1071) are kept and listed, but not served.
+//! messages.
 
 #![doc = include_str!("../README.md")]
 
@@ -33,7 +34,6 @@ mod consumer_api;
 mod effects;
 mod embedded;
 mod failed;
-mod foreign;
 #[allow(unused_variables, reason = "generated code has one form, whatever a message holds")]
 pub mod generated;
 mod history;
@@ -47,12 +47,14 @@ mod share;
 mod share_api;
 mod state;
 mod stats;
+mod streams;
+mod streams_api;
 mod subscription;
 mod timers;
 mod topics;
 
 pub use api::*;
-pub use config::{ConsumerTimes, GroupConfig, MigrationPolicy};
+pub use config::{ConsumerTimes, GroupConfig, MigrationPolicy, StreamsSettings};
 pub use consumer::regex::{check as check_regex, compile as compile_regex};
 pub use history::{GroupChange, GroupEvent};
 pub use names::{

@@ -12,13 +12,13 @@ use ottla_types::{Generation, LeaderEpoch, PartitionIndex, Timestamp, TopicId, W
 use crate::api::{CommittedOffset, OffsetValue, Record};
 use crate::classic::{ClassicGroup, Member};
 use crate::consumer::{Change, records as consumer};
-use crate::foreign::ForeignRecord;
 use crate::generated::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue,
-    OffsetCommitKey, OffsetCommitValue, group_metadata_value::MemberMetadata,
+    OffsetCommitKey, OffsetCommitValue, ShareGroupMemberMetadataKey, ShareGroupMetadataKey,
+    group_metadata_value::MemberMetadata,
 };
 use crate::names::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
-use crate::share;
+use crate::{share, streams};
 
 /// Record ids, the first two bytes of a key. Ids 0 and 1 are both offsets: they were versions once.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
@@ -125,6 +125,33 @@ pub(crate) fn versioned<M: Message>(lead: i16, message: &M) -> Bytes {
     encode_led(lead, message, version).expect("names fit their length fields")
 }
 
+/// The key of a share or streams group's record; there are only these two sets of fields.
+pub(crate) fn key_of(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
+    let group_id = text(group);
+    match member.map(|member| text(member)) {
+        Some(member_id) => versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id }),
+        None => versioned(id, &ShareGroupMetadataKey { group_id }),
+    }
+}
+
+/// A value that has only version 0.
+pub(crate) fn value_of(value: &impl Message) -> Bytes {
+    versioned(0, value)
+}
+
+/// Reads a copy, so that the value's texts do not keep all that was read with it.
+pub(crate) fn read_owned<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, DecodeError> {
+    value.map(|value| read_versioned(&Bytes::copy_from_slice(value))).transpose()
+}
+
+/// Applies a member's record or tombstone; returns the value before.
+pub(crate) fn swap<V>(all: &mut BTreeMap<MemberId, V>, id: &MemberId, new: Option<V>) -> Option<V> {
+    match new {
+        Some(value) => all.insert(id.clone(), value),
+        None => all.remove(id),
+    }
+}
+
 pub(crate) fn text(text: &str) -> Str {
     Str::from(text)
 }
@@ -146,8 +173,8 @@ pub(crate) enum Replayed {
     Consumer { group: GroupId, change: Change },
     /// A record of a share group.
     Share { group: GroupId, change: share::Change },
-    /// A record or tombstone of a group of another kind.
-    Foreign { group: GroupId, record: ForeignRecord },
+    /// A record of a streams group.
+    Streams { group: GroupId, change: streams::Change },
 }
 
 /// Reads a record; `None` if its kind is unknown.
@@ -189,14 +216,11 @@ pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Replayed
             let (group, change) = share::records::read(id, &mut reader, value)?;
             Some(Replayed::Share { group, change })
         }
-        id => match ForeignRecord::from_id(id) {
-            None => None,
-            // All of these keys begin with the group id.
-            Some(record) => {
-                let group = GroupId::from(&*reader.string("group")?);
-                Some(Replayed::Foreign { group, record })
-            }
-        },
+        streams::records::METADATA | streams::records::MEMBER..=streams::records::TOPOLOGY => {
+            let (group, change) = streams::records::read(id, &mut reader, value)?;
+            Some(Replayed::Streams { group, change })
+        }
+        _ => None,
     };
     Ok(replayed)
 }

@@ -6,9 +6,9 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
-use crate::foreign::ForeignGroup;
 use crate::names::GroupId;
 use crate::share::ShareGroup;
+use crate::streams::StreamsGroup;
 
 /// A group of any kind.
 #[derive(Debug)]
@@ -19,8 +19,20 @@ pub(crate) enum Group {
     Consumer(Box<ConsumerGroup>),
     /// A share group (KIP-932).
     Share(Box<ShareGroup>),
-    /// A group of another protocol.
-    Foreign(ForeignGroup),
+    /// A streams group (KIP-1071).
+    Streams(Box<StreamsGroup>),
+}
+
+impl Group {
+    /// Kafka's name of its state.
+    pub(crate) fn state(&self) -> &'static str {
+        match self {
+            Self::Classic(group) => group.state().name(),
+            Self::Consumer(group) => group.state(),
+            Self::Share(group) => group.state(),
+            Self::Streams(group) => group.state(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -66,7 +78,7 @@ impl Registry {
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.get_mut(id)? {
             Group::Classic(group) => Some(group),
-            Group::Consumer(_) | Group::Share(_) | Group::Foreign(_) => None,
+            Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => None,
         }
     }
 
@@ -74,7 +86,7 @@ impl Registry {
     pub(crate) fn consumer_mut(&mut self, id: &str) -> Option<&mut ConsumerGroup> {
         match self.get_mut(id)? {
             Group::Consumer(group) => Some(group),
-            Group::Classic(_) | Group::Share(_) | Group::Foreign(_) => None,
+            Group::Classic(_) | Group::Share(_) | Group::Streams(_) => None,
         }
     }
 
@@ -82,7 +94,15 @@ impl Registry {
     pub(crate) fn share_mut(&mut self, id: &str) -> Option<&mut ShareGroup> {
         match self.get_mut(id)? {
             Group::Share(group) => Some(group),
-            Group::Classic(_) | Group::Consumer(_) | Group::Foreign(_) => None,
+            Group::Classic(_) | Group::Consumer(_) | Group::Streams(_) => None,
+        }
+    }
+
+    /// The group with this id in the newest view, if it is a streams group.
+    pub(crate) fn streams_mut(&mut self, id: &str) -> Option<&mut StreamsGroup> {
+        match self.get_mut(id)? {
+            Group::Streams(group) => Some(group),
+            Group::Classic(_) | Group::Consumer(_) | Group::Share(_) => None,
         }
     }
 
@@ -92,7 +112,7 @@ impl Registry {
         let mut groups: Vec<&mut ConsumerGroup> = slots
             .filter_map(|slot| match &mut slot.group {
                 Group::Consumer(group) => Some(&mut **group),
-                Group::Classic(_) | Group::Share(_) | Group::Foreign(_) => None,
+                Group::Classic(_) | Group::Share(_) | Group::Streams(_) => None,
             })
             .collect();
         groups.sort_by(|one, other| one.id.cmp(&other.id));
@@ -126,7 +146,7 @@ impl Registry {
         let mut groups: Vec<&mut ClassicGroup> = slots
             .filter_map(|slot| match &mut slot.group {
                 Group::Classic(group) => Some(&mut **group),
-                Group::Consumer(_) | Group::Share(_) | Group::Foreign(_) => None,
+                Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => None,
             })
             .collect();
         groups.sort_by(|one, other| one.id.cmp(&other.id));

@@ -14,6 +14,7 @@ mod members;
 mod offsets;
 mod retention;
 mod share;
+mod streams;
 
 use std::collections::BTreeSet;
 
@@ -113,6 +114,7 @@ impl GroupShard {
             }
             Request::ConsumerGroupDescribe(groups) => self.describe_consumers(groups, token),
             Request::Share(group, request) => self.share(now, &group, request, token),
+            Request::Streams(group, request) => self.streams(now, &group, request, token),
         }
     }
 
@@ -147,11 +149,13 @@ impl GroupShard {
                 } else {
                     fx.history.note(now, &group, GroupChange::Silent(member.clone()));
                     self.share_silent(&group, &member);
+                    self.fence_streams(now, &group, &member, None);
                     self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
                 }
             }
             Timer::Rebalance(group, member, epoch) => {
-                self.consumer_late(now, &group, &member, epoch)
+                self.fence_streams(now, &group, &member, Some(epoch));
+                self.consumer_late(now, &group, &member, epoch);
             }
             Timer::MemberJoin(group, member) | Timer::MemberSync(group, member) => {
                 fx.history.note(now, &group, GroupChange::Late(member.clone()));
@@ -186,11 +190,11 @@ impl GroupShard {
 
     /// Number of members of each group.
     pub fn sizes(&self) -> impl Iterator<Item = (&GroupId, usize)> {
-        self.groups.all().filter_map(|(id, group)| match group {
-            Group::Classic(group) => Some((id, group.members().len())),
-            Group::Consumer(group) => Some((id, group.members().len())),
-            Group::Share(group) => Some((id, group.members.len())),
-            Group::Foreign(_) => None,
+        self.groups.all().map(|(id, group)| match group {
+            Group::Classic(group) => (id, group.members().len()),
+            Group::Consumer(group) => (id, group.members().len()),
+            Group::Share(group) => (id, group.members.len()),
+            Group::Streams(group) => (id, group.members.len()),
         })
     }
 
@@ -206,6 +210,8 @@ impl GroupShard {
             uncommitted_appends: self.fx.journal.appends(),
             timers: self.fx.timers.len(),
             counters: self.fx.counters,
+            share_rebalances: self.fx.share_rebalances,
+            streams_rebalances: self.fx.streams_rebalances,
             ..Stats::default()
         };
         for (_, group) in self.groups.all() {
@@ -222,8 +228,13 @@ impl GroupShard {
                     stats.share_groups_stable += usize::from(!group.is_empty());
                     continue;
                 }
-                Group::Foreign(_) => {
-                    stats.groups_foreign += 1;
+                Group::Streams(group) => {
+                    stats.members += group.members.len();
+                    let state = group.state();
+                    for (name, count) in Stats::STREAMS_STATES.iter().zip(&mut stats.streams_groups)
+                    {
+                        *count += usize::from(*name == state);
+                    }
                     continue;
                 }
             };

@@ -23,6 +23,7 @@ use crate::generated::{
 };
 use crate::journal::Op;
 use crate::names::{Epoch, GroupId, MemberId, Topic};
+use crate::records::swap;
 use crate::topics::Topics;
 
 pub(crate) use heartbeat::check;
@@ -81,12 +82,6 @@ impl ShareGroup {
 
     /// Applies a record; returns the one that undoes it.
     pub(crate) fn apply(&mut self, change: Change) -> Change {
-        fn swap<V>(all: &mut BTreeMap<MemberId, V>, id: &MemberId, value: Option<V>) -> Option<V> {
-            match value {
-                Some(value) => all.insert(id.clone(), value),
-                None => all.remove(id),
-            }
-        }
         use std::mem::replace;
         self.settled_at = None;
         match change {

@@ -43,9 +43,15 @@ pub struct Stats {
     pub share_groups_empty: usize,
     /// Share groups with members.
     pub share_groups_stable: usize,
-    /// Groups of unsupported kinds, which are kept but not served.
+    /// How often the epoch of a share group was raised.
+    pub share_rebalances: u64,
+    /// Streams groups in each of [`Self::STREAMS_STATES`].
+    pub streams_groups: [usize; 5],
+    /// How often the epoch of a streams group was raised.
+    pub streams_rebalances: u64,
+    /// Always 0: all kinds of groups are served.
     pub groups_foreign: usize,
-    /// Members of all classic and consumer groups.
+    /// Members of all groups.
     pub members: usize,
     /// Offsets stored.
     pub offsets: usize,
@@ -58,6 +64,10 @@ pub struct Stats {
 }
 
 impl Stats {
+    /// Kafka's names of the states of a streams group.
+    pub const STREAMS_STATES: [&str; 5] =
+        ["Empty", "NotReady", "Assigning", "Reconciling", "Stable"];
+
     /// Counts a consumer group by its state.
     pub(crate) fn count_consumer(&mut self, state: &str) {
         let count = match state {

@@ -85,6 +85,14 @@ pub enum Tool {
     ServerStop,
     /// `kafka-streams-application-reset`
     StreamsApplicationReset,
+    /// `kafka-share-groups`
+    ShareGroups,
+    /// `kafka-streams-groups`
+    StreamsGroups,
+    /// `kafka-console-share-consumer`
+    ConsoleShareConsumer,
+    /// `kafka-verifiable-share-consumer`
+    VerifiableShareConsumer,
     /// `kafka-transactions`
     Transactions,
     /// `kafka-producer-perf-test`, `kafka-consumer-perf-test` or `kafka-e2e-latency`
@@ -103,7 +111,7 @@ pub enum Measure {
 }
 
 /// The tools and their names; a link may end in `.sh`.
-const TOOLS: [(&str, Tool); 30] = [
+const TOOLS: [(&str, Tool); 34] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
     ("kafka-client-metrics", Tool::ClientMetrics),
@@ -111,6 +119,7 @@ const TOOLS: [(&str, Tool); 30] = [
     ("kafka-configs", Tool::Configs),
     ("kafka-console-consumer", Tool::ConsoleConsumer),
     ("kafka-console-producer", Tool::ConsoleProducer),
+    ("kafka-console-share-consumer", Tool::ConsoleShareConsumer),
     ("kafka-consumer-groups", Tool::ConsumerGroups),
     ("kafka-consumer-perf-test", Tool::Measure(Measure::Consumer)),
     ("kafka-delegation-tokens", Tool::DelegationTokens),
@@ -130,21 +139,18 @@ const TOOLS: [(&str, Tool); 30] = [
     ("kafka-replica-verification", Tool::ReplicaVerification),
     ("kafka-server-start", Tool::ServerStart),
     ("kafka-server-stop", Tool::ServerStop),
+    ("kafka-share-groups", Tool::ShareGroups),
     ("kafka-storage", Tool::Storage),
     ("kafka-streams-application-reset", Tool::StreamsApplicationReset),
+    ("kafka-streams-groups", Tool::StreamsGroups),
     ("kafka-topics", Tool::Topics),
     ("kafka-transactions", Tool::Transactions),
+    ("kafka-verifiable-share-consumer", Tool::VerifiableShareConsumer),
 ];
 
 /// Kafka's scripts that are not supported.
-const UNSUPPORTED: [&str; 6] = [
-    "kafka-console-share-consumer",
-    "kafka-share-consumer-perf-test",
-    "kafka-share-groups",
-    "kafka-streams-groups",
-    "kafka-verifiable-consumer",
-    "kafka-verifiable-producer",
-];
+const UNSUPPORTED: [&str; 3] =
+    ["kafka-share-consumer-perf-test", "kafka-verifiable-consumer", "kafka-verifiable-producer"];
 
 /// The Kafka release whose tools are reproduced.
 const VERSION: &str = "4.3.1";

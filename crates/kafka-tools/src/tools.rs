@@ -7,6 +7,7 @@ mod cluster;
 mod configs;
 mod console_consumer;
 mod console_producer;
+mod console_share_consumer;
 mod consumer_groups;
 mod consumer_perf;
 mod delegation_tokens;
@@ -15,6 +16,7 @@ mod dump_log;
 mod e2e_latency;
 mod features;
 mod get_offsets;
+mod group_kinds;
 mod groups;
 mod jmx;
 mod leader_election;
@@ -25,10 +27,13 @@ mod producer_perf;
 mod reassign_partitions;
 mod replica_verification;
 mod server;
+mod share_groups;
 mod storage;
+mod streams_groups;
 mod streams_reset;
 mod topics;
 mod transactions;
+mod verifiable_share_consumer;
 
 pub use storage::{Disk, FormatOrder, OrderedVoters};
 
@@ -82,6 +87,12 @@ pub(crate) async fn run(
         Tool::StreamsApplicationReset => {
             (streams_reset::OPTIONS, streams_reset::run(arguments).await)
         }
+        Tool::ShareGroups => (share_groups::OPTIONS, share_groups::run(arguments).await),
+        Tool::StreamsGroups => (streams_groups::OPTIONS, streams_groups::run(arguments).await),
+        Tool::ConsoleShareConsumer => {
+            (console_share_consumer::OPTIONS, console_share_consumer::run(arguments).await)
+        }
+        Tool::VerifiableShareConsumer => (&[], verifiable_share_consumer::run(arguments).await),
         Tool::Transactions => (&[], transactions::run(arguments).await),
         Tool::Measure(tool) => measure(tool, arguments).await,
         Tool::LogDirs => (log_dirs::OPTIONS, log_dirs::run(arguments).await),

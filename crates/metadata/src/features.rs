@@ -274,7 +274,7 @@ impl Feature {
         }
     }
 
-    /// All levels of Kafka 4.3, ascending.
+    /// All levels of Kafka 4.3, ascending, and 4.4's `share.version=2`: dead letter queues, which no cluster begins with.
     pub fn levels(self) -> &'static [FeatureLevel] {
         const ELR_1: FeatureLevel =
             FeatureLevel { level: 1, since: MetadataVersion(26), needs: &[(METADATA_VERSION, 23)] };
@@ -283,7 +283,7 @@ impl Feature {
             Self::Transaction => const { &[level(0, 7), level(1, 24), level(2, 24)] },
             Self::Group => const { &[level(0, 7), level(1, 22)] },
             Self::EligibleLeaderReplicas => const { &[level(0, 7), ELR_1] },
-            Self::Share => const { &[level(0, 7), level(1, 28)] },
+            Self::Share => const { &[level(0, 7), level(1, 28), level(2, 31)] },
             Self::Streams => const { &[level(0, 7), level(1, 29)] },
         }
     }

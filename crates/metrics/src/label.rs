@@ -41,6 +41,12 @@ macro_rules! labels {
 labels! {
     /// Of a broker, by its id.
     pub struct Broker { broker: "broker" }
+    /// Kind of an acknowledgement of a share group's member.
+    pub struct AckType { kind: "ackType" }
+    /// A share group.
+    pub struct ShareGroup { group: "group" }
+    /// A partition, as a share group reads it.
+    pub struct SharePartition { group: "group", topic: "topic", partition: "partition" }
     /// Of this broker, and where clients reach it.
     pub struct BrokerAddress { address: "address", id: "id" }
     /// Of a client's software.

@@ -383,6 +383,40 @@ areas! {
         METADATA_APPLIED_LAG = gauge("kafka.server", "broker-metadata-metrics", "last-applied-record-lag-ms").attribute(),
             "Milliseconds since the last metadata record this broker applied was written.";
     }
+    "Queues" {
+        SHARE_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "share-group-count").tags(label::State::NAMES).attribute(),
+            "Share groups by state.";
+        SHARE_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "share-group-rebalance-count").attribute().rate("share-group-rebalance-rate").shape(Shape::Counter),
+            "Increases of the epochs of share groups so far.";
+        SHARE_SESSIONS = gauge("kafka.server", "ShareSessionCache", "ShareSessionsCount"),
+            "Sessions of share groups' members at this broker.";
+        SHARE_SESSION_PARTITIONS = gauge("kafka.server", "ShareSessionCache", "SharePartitionsCount"),
+            "Partitions of all these sessions.";
+        SHARE_FETCHES = meter("kafka.server", "BrokerTopicMetrics", "TotalShareFetchRequestsPerSec").tags(label::Topic::NAMES),
+            "Partitions that ShareFetch requests have asked for records.";
+        FAILED_SHARE_FETCHES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareFetchRequestsPerSec"),
+            "Partitions that they were answered with an error for.";
+        SHARE_ACKNOWLEDGES = meter("kafka.server", "BrokerTopicMetrics", "TotalShareAcknowledgementRequestsPerSec").tags(label::Topic::NAMES),
+            "Partitions that requests had acknowledgements for.";
+        FAILED_SHARE_ACKNOWLEDGES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareAcknowledgementRequestsPerSec"),
+            "Partitions whose acknowledgements were not confirmed.";
+        SHARE_RECORDS = meter("kafka.server", "ShareGroupMetrics", "RecordAcknowledgementsPerSec").tags(label::AckType::NAMES),
+            "Records that members have accepted, released, rejected or renewed.";
+        SHARE_LOAD_TIME = histogram("kafka.server", "ShareGroupMetrics", "PartitionLoadTimeMs"),
+            "Milliseconds that a leader took to read a group's state of a partition.";
+        SHARE_LOCKS_EXPIRED = meter("kafka.server", "SharePartitionMetrics", "AcquisitionLockTimeoutPerSec").tags(label::SharePartition::NAMES),
+            "Records whose member did not answer within the lock duration.";
+        SHARE_IN_FLIGHT = gauge("kafka.server", "SharePartitionMetrics", "InFlightMessageCount").tags(label::SharePartition::NAMES),
+            "Records from the oldest that is not done to the last that was delivered.";
+        SHARE_LAG = Definition::new("ottla_share_group_lag", Shape::Gauge).tags(label::GroupPartition::NAMES),
+            "Records that a share group is not done with; the partition's leader shows it while the group has members.";
+        DEAD_LETTERS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueRecordCount").tags(label::ShareGroup::NAMES),
+            "Dead letters written.";
+        DEAD_LETTERS_LOST = Definition::new("ottla_dead_letters_lost_total", Shape::Counter),
+            "Records that were archived without a letter, because the dead letter topic is missing or refuses them.";
+        SHARE_COORDINATOR_PARTITIONS = gauge("kafka.server", "share-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
+            "Partitions of `__share_group_state` by state of their coordinator.";
+    }
     "Groups" {
         GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "group-count").tags(label::Protocol::NAMES).attribute(),
             "Groups by protocol.";
@@ -390,12 +424,8 @@ areas! {
             "Classic groups by state.";
         CONSUMER_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-count").tags(label::State::NAMES).attribute(),
             "Consumer groups by state.";
-        SHARE_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "share-group-count").tags(label::State::NAMES).attribute(),
-            "Share groups by state.";
-        SHARE_SESSIONS = gauge("kafka.server", "ShareSessionCache", "ShareSessionsCount"),
-            "Sessions of share groups' members at this broker.";
-        SHARE_SESSION_PARTITIONS = gauge("kafka.server", "ShareSessionCache", "SharePartitionsCount"),
-            "Partitions of all these sessions.";
+        STREAMS_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "streams-group-count").tags(label::State::NAMES).attribute(),
+            "Streams groups by state.";
         OLD_GROUPS = gauge("kafka.coordinator.group", "GroupMetadataManager", "NumGroups"),
             "Classic groups.";
         OLD_GROUPS_EMPTY = gauge("kafka.coordinator.group", "GroupMetadataManager", "NumGroupsEmpty"),
@@ -422,6 +452,8 @@ areas! {
             "Rebalances completed so far.";
         CONSUMER_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-rebalance-count").attribute().rate("consumer-group-rebalance-rate").shape(Shape::Counter),
             "Rebalances of consumer groups so far: increases of their epoch.";
+        STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(Shape::Counter),
+            "The same for streams groups.";
         COORDINATOR_LOAD_AVG = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-avg").attribute(),
             "Mean milliseconds that loading a partition of the offsets topic took.";
         COORDINATOR_LOAD_MAX = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-max").attribute(),

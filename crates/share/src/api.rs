@@ -83,6 +83,9 @@ pub enum ShareError {
     /// A member acknowledges a record that is not locked for it.
     #[error("the member does not hold this record; its lock may have expired")]
     NotHeld,
+    /// An administrator has named a record that waits neither for a member nor for its answer.
+    #[error("the record is not in flight: it is done, or was never delivered")]
+    NotInFlight,
     /// A member acknowledges a record that was never delivered.
     #[error("the offset is after the last record that was delivered")]
     NeverDelivered,

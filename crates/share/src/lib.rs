@@ -15,7 +15,7 @@ mod spans;
 mod state;
 
 pub use api::{Ask, Group, Member, ShareError, ShareKey, StateEpoch};
-pub use partition::{Ack, Acquired, Mode, Rules, SharePartition};
+pub use partition::{Ack, Acquired, DeadLetters, Mode, Rules, SharePartition};
 pub use shard::{Redundant, ShardConfig, ShareShard};
 pub use spans::Revision;
 pub use state::{DeliveryState, StateBatch, Stored, Update};

@@ -8,6 +8,8 @@
 //! | locked | archived | the member rejects it, or it is released after its last delivery |
 //! | available | archived | it is not in the log, or its transaction was aborted |
 //!
+//! If the group has dead letters, a locked record is archiving first: it holds up the start until its letter is written.
+//!
 //! Changes count at once and are never undone: the caller repeats [`SharePartition::unsaved`] until the coordinator has
 //! it, or drops the share-partition. Locks are not stored, so a new leader delivers the locked records again.
 
@@ -32,15 +34,27 @@ pub struct Rules {
     pub in_flight_max: u32,
     /// Whether members may renew their locks.
     pub renews: bool,
+    /// Whether records that are given up get a dead letter.
+    pub dead_letters: bool,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Self { lock: Duration::from_secs(30), deliveries_max: 5, in_flight_max: 2000, renews: true }
+        Self {
+            lock: Duration::from_secs(30),
+            deliveries_max: 5,
+            in_flight_max: 2000,
+            renews: true,
+            dead_letters: false,
+        }
     }
 }
 
 impl Rules {
+    fn given_up(&self) -> DeliveryState {
+        if self.dead_letters { DeliveryState::Archiving } else { DeliveryState::Archived }
+    }
+
     /// Records that have come back often are delivered in ever smaller parts, and alone at last, so that one record that
     /// kills its consumer does not take its neighbours into the archive. `None` is no limit.
     fn part_of(&self, span: &Span) -> Option<u64> {
@@ -91,6 +105,15 @@ pub struct Acquired {
     pub deliveries: u16,
 }
 
+/// Records that need a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetters {
+    /// The records.
+    pub records: Acquired,
+    /// Whether they were rejected, and not delivered too often. A new leader tells it by their deliveries.
+    pub are_rejected: bool,
+}
+
 /// One partition, as one share group reads it.
 #[derive(Debug)]
 pub struct SharePartition {
@@ -126,9 +149,10 @@ impl SharePartition {
         self.spans.len() < rules.in_flight_max.into()
     }
 
-    /// Whether nothing would be lost with it: all changes are stored, and no record is locked.
+    /// Whether nothing would be lost with it: all changes are stored, and no record is locked or archiving.
     pub fn is_idle(&self) -> bool {
-        self.saved == self.changed && self.spans.all.values().all(|span| span.lock.is_none())
+        self.saved == self.changed
+            && self.spans.all.values().all(|it| it.is_free() || it.is_complete())
     }
 
     /// The part of the log that has the next so many records to deliver; it may pass the log's end. `None` while too
@@ -150,7 +174,7 @@ impl SharePartition {
 
     fn deliverable(&self) -> impl Iterator<Item = (Offset, &Span)> {
         let all = self.spans.all.iter().map(|(first, span)| (*first, span));
-        all.filter(|(_, it)| !it.is_complete() && it.lock.is_none() && it.changed <= self.saved)
+        all.filter(|(_, it)| it.is_free() && it.changed <= self.saved)
     }
 
     /// Locks records for a member. The caller has read the [wanted](Self::wanted) part of the log, in whole batches that
@@ -207,8 +231,7 @@ impl SharePartition {
     pub fn pass_over(&mut self, offsets: Range<Offset>) {
         self.spans.grow(offsets.end);
         let changed = self.change();
-        for span in self.spans.exactly(offsets).filter(|it| !it.is_complete() && it.lock.is_none())
-        {
+        for span in self.spans.exactly(offsets).filter(|it| it.is_free()) {
             (span.state, span.changed) = (DeliveryState::Archived, changed);
         }
         self.spans.advance(self.spans.start);
@@ -256,8 +279,10 @@ impl SharePartition {
                     }
                     Ack::Accept => DeliveryState::Acknowledged,
                     Ack::Release => released(rules, span),
-                    Ack::Gap | Ack::Reject => DeliveryState::Archived,
+                    Ack::Gap => DeliveryState::Archived,
+                    Ack::Reject => rules.given_up(),
                 };
+                span.is_rejected = *ack == Ack::Reject;
                 (span.state, span.lock, span.changed, self.changed) =
                     (state, None, changed, changed);
             }
@@ -272,12 +297,14 @@ impl SharePartition {
         self.changed
     }
 
-    /// Releases the records whose locks have expired.
-    pub fn handle_timeout(&mut self, now: MonoTime, rules: &Rules) {
-        if self.expiry.is_some_and(|expiry| expiry <= now) {
-            self.release(rules, |_, until| until <= now);
-            self.expiry = self.spans.all.values().filter_map(|it| Some(it.lock.as_ref()?.1)).min();
+    /// Releases the records whose locks have expired; returns their number.
+    pub fn handle_timeout(&mut self, now: MonoTime, rules: &Rules) -> u64 {
+        if self.expiry.is_none_or(|expiry| now < expiry) {
+            return 0;
         }
+        let expired = self.release(rules, |_, until| until <= now);
+        self.expiry = self.spans.all.values().filter_map(|it| Some(it.lock.as_ref()?.1)).min();
+        expired
     }
 
     /// When [`Self::handle_timeout`] must be called next.
@@ -285,13 +312,78 @@ impl SharePartition {
         self.expiry
     }
 
-    fn release(&mut self, rules: &Rules, ends: impl Fn(&Member, MonoTime) -> bool) {
-        let changed = Revision(self.changed.0 + 1);
-        for span in self.spans.all.values_mut() {
+    fn release(&mut self, rules: &Rules, ends: impl Fn(&Member, MonoTime) -> bool) -> u64 {
+        let (changed, mut count) = (Revision(self.changed.0 + 1), 0);
+        for (first, span) in &mut self.spans.all {
             if span.lock.take_if(|(holder, until)| ends(holder, *until)).is_some() {
                 (span.state, span.changed, self.changed) =
                     (released(rules, span), changed, changed);
+                count += span.end.since(*first);
             }
+        }
+        self.spans.advance(self.spans.start);
+        count
+    }
+
+    /// The records that were delivered and are not complete, each range with the member that holds it.
+    pub fn pending(&self) -> impl Iterator<Item = (Acquired, Option<&Member>)> {
+        let open = self.spans.all.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
+        open.map(|(first, it)| {
+            let records = Acquired { offsets: *first..it.end, deliveries: it.deliveries };
+            (records, it.lock.as_ref().map(|lock| &lock.0))
+        })
+    }
+
+    /// The records before `end` that are not complete.
+    pub fn lag(&self, end: Offset) -> u64 {
+        let complete = self.spans.all.iter().filter(|(_, it)| it.is_complete());
+        let complete: u64 = complete.map(|(first, it)| it.end.since(*first)).sum();
+        end.0.saturating_sub(self.spans.start.0 + complete)
+    }
+
+    /// For an administrator: takes records from the members that hold them. They are rejected, or else delivered again,
+    /// even after their last delivery. Returns the revision that has that.
+    ///
+    /// # Errors
+    /// One of them is not in flight, or is given up already.
+    pub fn overrule(
+        &mut self,
+        rules: &Rules,
+        offsets: Range<Offset>,
+        rejects: bool,
+    ) -> Result<Revision, ShareError> {
+        let is_open = |span: &Span| span.state == DeliveryState::Available;
+        if offsets.start < self.spans.start
+            || self.spans.end < offsets.end
+            || !self.spans.touching(offsets.clone()).all(is_open)
+        {
+            return Err(ShareError::NotInFlight);
+        }
+        let changed = self.change();
+        let state = if rejects { rules.given_up() } else { DeliveryState::Available };
+        for span in self.spans.exactly(offsets) {
+            (span.state, span.lock, span.is_rejected, span.changed) =
+                (state, None, rejects, changed);
+        }
+        self.spans.advance(self.spans.start);
+        Ok(changed)
+    }
+
+    /// The records whose dead letters are due: it is stored that they never come again.
+    pub fn dead_letters(&self, rules: &Rules) -> Vec<DeadLetters> {
+        let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.changed <= self.saved;
+        let letters = |(first, it): (&Offset, &Span)| DeadLetters {
+            records: Acquired { offsets: *first..it.end, deliveries: it.deliveries },
+            are_rejected: it.is_rejected || it.deliveries < rules.deliveries_max,
+        };
+        self.spans.all.iter().filter(|(_, it)| is_due(it)).map(letters).collect()
+    }
+
+    /// Archives records whose dead letters are written, or cannot be.
+    pub fn archive(&mut self, offsets: Range<Offset>) {
+        let changed = self.change();
+        for span in self.spans.exactly(offsets).filter(|it| it.state == DeliveryState::Archiving) {
+            (span.state, span.changed) = (DeliveryState::Archived, changed);
         }
         self.spans.advance(self.spans.start);
     }
@@ -336,6 +428,6 @@ impl SharePartition {
 fn released(rules: &Rules, span: &Span) -> DeliveryState {
     match span.deliveries < rules.deliveries_max {
         true => DeliveryState::Available,
-        false => DeliveryState::Archived,
+        false => rules.given_up(),
     }
 }

@@ -23,13 +23,20 @@ pub(crate) struct Span {
     pub(crate) deliveries: u16,
     /// The number of records with which they were first delivered.
     pub(crate) width: u64,
+    /// Whether a member has rejected them. It is not stored.
+    pub(crate) is_rejected: bool,
     /// The last change of `state`, or the last release.
     pub(crate) changed: Revision,
 }
 
 impl Span {
     pub(crate) fn is_complete(&self) -> bool {
-        self.state != DeliveryState::Available
+        matches!(self.state, DeliveryState::Acknowledged | DeliveryState::Archived)
+    }
+
+    /// Whether it waits for a member.
+    pub(crate) fn is_free(&self) -> bool {
+        self.state == DeliveryState::Available && self.lock.is_none()
     }
 
     pub(crate) fn is_held_by(&self, member: &Member) -> bool {
@@ -58,7 +65,15 @@ impl Spans {
     pub(crate) fn grow(&mut self, end: Offset) {
         if self.end < end {
             let (state, width) = (DeliveryState::Available, end.since(self.end));
-            let span = Span { end, state, lock: None, deliveries: 0, width, changed: Revision(0) };
+            let span = Span {
+                end,
+                state,
+                lock: None,
+                deliveries: 0,
+                width,
+                is_rejected: false,
+                changed: Revision(0),
+            };
             self.all.insert(std::mem::replace(&mut self.end, end), span);
         }
     }

@@ -14,7 +14,9 @@ pub enum DeliveryState {
     Available,
     /// A member has processed it.
     Acknowledged,
-    /// It was rejected, or delivered too often.
+    /// It was rejected or delivered too often, and its dead letter may not be written yet (KIP-1191).
+    Archiving,
+    /// It is never delivered again.
     Archived,
 }
 
@@ -31,13 +33,14 @@ pub struct StateBatch {
 
 impl StateBatch {
     /// Reads first and last offset, state and delivery count; `None` if they make no sense. Locks do not outlast a
-    /// leader, so acquired records are available, and those on their way to the archive are in it.
+    /// leader, so acquired records are available.
     pub fn from_wire((first, last, state, count): (i64, i64, i8, i16)) -> Option<Self> {
         let offsets = Offset::from_wire(first)?..Offset::from_wire(last.checked_add(1)?)?;
         let state = match state {
             0 | 1 => DeliveryState::Available,
             2 => DeliveryState::Acknowledged,
-            3 | 4 => DeliveryState::Archived,
+            3 => DeliveryState::Archiving,
+            4 => DeliveryState::Archived,
             _ => return None,
         };
         let deliveries = u16::try_from(count).ok()?;
@@ -49,6 +52,7 @@ impl StateBatch {
         let state = match self.state {
             DeliveryState::Available => 0,
             DeliveryState::Acknowledged => 2,
+            DeliveryState::Archiving => 3,
             DeliveryState::Archived => 4,
         };
         let count = i16::try_from(self.deliveries).unwrap_or(i16::MAX);

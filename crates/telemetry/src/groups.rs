@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::GroupFigures;
-use ottla_group::Counters;
+use ottla_group::{Counters, Stats};
 use ottla_metrics::{label, table as names};
 
 use crate::gauges::{count, number};
@@ -63,6 +63,8 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         move |s| count(figures(s).consumer()),
     );
     of_share_groups(telemetry);
+    of_streams_groups(telemetry);
+    crate::queues::register(telemetry);
     computed(telemetry, &names::OFFSET_COUNT, &[], move |s| count(figures(s).offsets));
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
     // Kafka shows NaN if there was none recently.
@@ -97,9 +99,25 @@ fn of_share_groups(telemetry: &Arc<Telemetry>) {
         let figures = figures(s);
         count(figures.share_empty + figures.share_stable)
     });
-    let sessions = |s: &Telemetry| s.coordinators.shares.queues.sessions.lock().sizes();
-    computed(telemetry, &names::SHARE_SESSIONS, &[], move |s| count(sessions(s).0));
-    computed(telemetry, &names::SHARE_SESSION_PARTITIONS, &[], move |s| count(sessions(s).1));
+    computed(telemetry, &names::SHARE_GROUP_REBALANCES, &[], |s| {
+        number(figures(s).share_rebalances)
+    });
+}
+
+fn of_streams_groups(telemetry: &Arc<Telemetry>) {
+    for (place, state) in Stats::STREAMS_STATES.into_iter().enumerate() {
+        computed(
+            telemetry,
+            &names::STREAMS_GROUP_COUNT,
+            &label::State { state }.pairs(),
+            move |s| count(figures(s).streams.get(place).copied().unwrap_or(0)),
+        );
+    }
+    let labels = label::Protocol { protocol: "streams" }.pairs();
+    computed(telemetry, &names::GROUP_COUNT, &labels, |s| count(figures(s).streams.iter().sum()));
+    computed(telemetry, &names::STREAMS_GROUP_REBALANCES, &[], |s| {
+        number(figures(s).streams_rebalances)
+    });
 }
 
 fn figures(telemetry: &Telemetry) -> GroupFigures {

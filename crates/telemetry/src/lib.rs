@@ -29,6 +29,7 @@ mod lag;
 mod otlp_push;
 mod overview;
 mod process;
+mod queues;
 mod quorum;
 mod quotas;
 mod requests;

@@ -1,6 +1,6 @@
 //! The APIs that each listener offers, and their handlers, one file for each.
 //!
-//! Only what is implemented is advertised. Share and streams groups are missing.
+//! Only what is implemented is advertised.
 
 pub(crate) mod acls;
 pub(crate) mod add_offsets_to_txn;
@@ -46,10 +46,13 @@ pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod sasl;
 pub(crate) mod share;
+pub(crate) mod streams_group_describe;
+pub(crate) mod streams_group_heartbeat;
 pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 pub(crate) mod write_txn_markers;
 
+mod outcome;
 mod route;
 
 use ottla_protocol::ApiKey;
@@ -133,6 +136,8 @@ const BROKER: &[ApiKey] = &[
     ApiKey::DescribeShareGroupOffsets,
     ApiKey::AlterShareGroupOffsets,
     ApiKey::DeleteShareGroupOffsets,
+    ApiKey::StreamsGroupHeartbeat,
+    ApiKey::StreamsGroupDescribe,
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
 ];
@@ -186,7 +191,7 @@ pub(crate) fn advertised(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
     let mut apis: Vec<_> = list
         .iter()
         .map(|&api| {
-            let (low, high) = (*api.versions().start(), api.latest_stable_version());
+            let (low, high) = (*api.versions().start(), newest(api));
             // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are refused.
             (api, if api == ApiKey::Produce { 0 } else { low }, high)
         })
@@ -201,7 +206,13 @@ pub(crate) fn offers(kind: ListenerKind, api: ApiKey, version: i16) -> bool {
         ListenerKind::Broker => BROKER,
         ListenerKind::Controller => CONTROLLER,
     };
-    list.contains(&api)
-        && *api.versions().start() <= version
-        && version <= api.latest_stable_version()
+    list.contains(&api) && *api.versions().start() <= version && version <= newest(api)
+}
+
+fn newest(api: ApiKey) -> i16 {
+    match api {
+        // Version 1 has the topology descriptions of Kafka 4.4.
+        ApiKey::StreamsGroupDescribe => 0,
+        _ => api.latest_stable_version(),
+    }
 }

@@ -87,7 +87,7 @@ fn broker(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     }
 }
 
-/// Requests of share groups, and all that are forwarded.
+/// Requests of share and streams groups, and all that are forwarded.
 fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     use api::share::{acknowledge, fetch, members, offsets, state};
     match ctx.api {
@@ -103,6 +103,12 @@ fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
         ApiKey::DescribeShareGroupOffsets => serve(parts, ctx, body, offsets::describe),
         ApiKey::AlterShareGroupOffsets => serve(parts, ctx, body, offsets::alter),
         ApiKey::DeleteShareGroupOffsets => serve(parts, ctx, body, offsets::delete),
+        ApiKey::StreamsGroupHeartbeat => {
+            serve(parts, ctx, body, api::streams_group_heartbeat::handle)
+        }
+        ApiKey::StreamsGroupDescribe => {
+            serve(parts, ctx, body, api::streams_group_describe::handle)
+        }
         _ => forwarded(parts, ctx, body),
     }
 }

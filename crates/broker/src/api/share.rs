@@ -4,15 +4,14 @@ pub(crate) mod acknowledge;
 pub(crate) mod fetch;
 pub(crate) mod members;
 pub(crate) mod offsets;
+mod oversight;
 pub(crate) mod state;
 
-use std::time::Duration;
-
-use ottla_codec::Str;
 use ottla_coordinators::{Queues, SHARE_TOPIC};
 use ottla_partitions::Refusal;
 use ottla_types::{ErrorCode, TopicName};
 
+use super::outcome::{millis, refused, told};
 use crate::parts::Parts;
 use crate::request::RequestContext;
 
@@ -43,26 +42,3 @@ fn need_topic(parts: &Parts) {
         parts.topic_creation.create_missing(Vec::from_iter(TopicName::parse(SHARE_TOPIC)));
     }
 }
-
-/// Error code and message of a result.
-fn told<T>(result: &Result<T, Refusal>) -> (i16, Option<Str>) {
-    match result {
-        Ok(_) => (0, None),
-        Err(it) => {
-            (it.code.code(), Some(Str::from(it.text().unwrap_or_else(|| it.code.message()))))
-        }
-    }
-}
-
-fn millis(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
-}
-
-/// A response that has only an error.
-macro_rules! refused {
-    ($response:ident, $refusal:expr) => {{
-        let (error_code, error_message) = super::told::<()>(&Err($refusal));
-        $response { error_code, error_message, ..Default::default() }
-    }};
-}
-use refused;

@@ -1,9 +1,9 @@
-//! `ottla group`: list, describe, history, delete, reset-offsets, delete-offsets.
+//! `ottla group`: list, describe, history, delete, reset-offsets, delete-offsets, release, archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
-use ottla_client::{Admin, GroupDescription, OffsetSpec};
+use ottla_client::{Admin, OffsetSpec};
 use ottla_console::Offsets;
 use ottla_console::counted;
 use ottla_console::saved_offsets::{self, Unusable};
@@ -12,8 +12,9 @@ use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
 use super::group_offsets::GroupOffsets;
-use super::partly;
+use super::group_records::{self, RecordArgs};
 use super::topic::{existing, wanted_partitions};
+use super::{group_describe, partly};
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
@@ -59,6 +60,10 @@ pub(crate) enum GroupCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Takes a record from the member of a share group that holds it, so that it is delivered again
+    Release(RecordArgs),
+    /// Gives up a record that a share group is stuck at, as if a member had rejected it
+    Archive(RecordArgs),
 }
 
 /// Arguments of `ottla group reset-offsets`.
@@ -105,7 +110,7 @@ pub(crate) async fn run(
     match command {
         GroupCommand::History(args) => group_history::run(args, terminal).await,
         GroupCommand::List => list_groups(&admin, terminal).await,
-        GroupCommand::Describe { groups } => describe(&admin, &groups, terminal).await,
+        GroupCommand::Describe { groups } => group_describe::run(&admin, &groups, terminal).await,
         GroupCommand::Delete { groups, yes, dry_run } => {
             if dry_run {
                 groups.iter().for_each(|id| terminal.say(format!("{id} would be deleted")));
@@ -121,6 +126,10 @@ pub(crate) async fn run(
             }
             Ok(partly(terminal, groups.len(), failures))
         }
+        GroupCommand::Release(args) => {
+            group_records::overrule(&admin, &args, false, terminal).await
+        }
+        GroupCommand::Archive(args) => group_records::overrule(&admin, &args, true, terminal).await,
         GroupCommand::ResetOffsets(args) => reset(&admin, &args, terminal).await,
         GroupCommand::DeleteOffsets { group, topic, yes } => {
             terminal.confirm(yes, &format!("Delete the offsets of {group} in {topic}?"))?;
@@ -170,179 +179,22 @@ async fn list_groups(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure>
     Ok(Exit::Ok)
 }
 
-#[derive(Serialize)]
-struct Described {
-    group: String,
-    state: String,
-    protocol: String,
-    assignor: String,
-    members: Vec<Member>,
-    offsets: Vec<Progress>,
-    total_lag: u64,
-}
-
-#[derive(Serialize)]
-struct Member {
-    id: String,
-    instance_id: Option<String>,
-    client_id: String,
-    host: String,
-    partitions: usize,
-}
-
-#[derive(Serialize)]
-struct Progress {
-    topic: String,
-    partition: u32,
-    committed: Option<u64>,
-    end: Option<u64>,
-    lag: Option<u64>,
-    member: Option<String>,
-    client_id: Option<String>,
-}
-
-impl Render for Vec<Described> {
-    fn text(&self, text: &mut Text) {
-        for group in self {
-            text.gap();
-            text.field("group", &group.group);
-            text.field("state", &group.state);
-            if !group.assignor.is_empty() {
-                text.field("assignor", &group.assignor);
-            }
-            text.field("members", group.members.len().to_string());
-            text.field("lag", group.total_lag.to_string());
-            if !group.offsets.is_empty() {
-                text.gap();
-                let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
-                let of_share = ["topic", "partition", "start", "end", "lag"];
-                let columns = if group.protocol == "share" { &of_share[..] } else { &columns };
-                let mut table = Table::new(columns);
-                for row in &group.offsets {
-                    let cells = [
-                        row.topic.clone(),
-                        row.partition.to_string(),
-                        maybe(row.committed),
-                        maybe(row.end),
-                        maybe(row.lag),
-                        maybe(row.client_id.clone()),
-                        maybe(row.member.clone()),
-                    ];
-                    table.row(cells.into_iter().take(columns.len()));
-                }
-                text.table(&table);
-            }
-            let idle = group.members.iter().filter(|member| member.partitions == 0).count();
-            if 0 < idle {
-                text.gap();
-                text.line(format!("{idle} members without a partition"));
-            }
-        }
-    }
-}
-
-async fn describe(admin: &Admin, ids: &[String], terminal: Terminal) -> Result<Exit, Failure> {
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for id in ids {
-        match describe_one(admin, id).await {
-            Ok(group) => found.push(group),
-            Err(failure) => failures.push(near_group(admin, id, failure).await),
-        }
-    }
-    if !found.is_empty() {
-        terminal.print(&found)?;
-    }
-    Ok(partly(terminal, ids.len(), failures))
-}
-
-async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
-    let GroupOffsets { share, at: committed, lags } = GroupOffsets::read(admin, id).await?;
-    let is_share = share.is_some();
-    let group = match share {
-        Some(group) => group,
-        None => admin.describe_group(id).await?,
-    };
-    // Before KIP-1043 a group that does not exist was described as dead.
-    if group.state == "Dead" && committed.is_empty() {
-        return Err(Failure::new(Exit::NotFound, format!("group {id} does not exist")));
-    }
-    let owners = owners(&group);
-    let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
-    let mut ends = BTreeMap::new();
-    let topics: BTreeSet<&String> = keys.iter().map(|(topic, _)| topic).collect();
-    for topic in topics {
-        let indexes: Vec<_> =
-            keys.iter().filter(|(name, _)| name == topic).map(|(_, index)| *index).collect();
-        // A topic may be gone while the group still has offsets in it.
-        if let Ok(found) = admin.list_offsets(topic, &indexes, OffsetSpec::Latest).await {
-            for (index, end) in found {
-                ends.insert((topic.clone(), index), end.ok().and_then(|end| end.offset));
-            }
-        }
-    }
-    let offsets: Vec<Progress> = keys
-        .into_iter()
-        .map(|key| {
-            let own = committed.get(key).copied();
-            let end = ends.get(key).copied().flatten();
-            // A partition of a share group has many members.
-            let owner = owners.get(key).filter(|_| !is_share);
-            Progress {
-                topic: key.0.clone(),
-                partition: key.1.0,
-                committed: own.map(|offset| offset.0),
-                end: end.map(|offset| offset.0),
-                lag: lags
-                    .get(key)
-                    .copied()
-                    .or_else(|| own.zip(end).map(|(own, end)| end.since(own))),
-                member: owner.map(|(member, _)| member.clone()),
-                client_id: owner.map(|(_, client)| client.clone()),
-            }
-        })
-        .collect();
-    Ok(Described {
-        group: group.id.clone(),
-        state: group.state.clone(),
-        protocol: group.protocol_type.clone(),
-        assignor: group.assignor.clone(),
-        members: group.members.iter().map(member).collect(),
-        total_lag: offsets.iter().filter_map(|row| row.lag).sum(),
-        offsets,
-    })
-}
-
-type Owners = BTreeMap<(String, PartitionIndex), (String, String)>;
-
-fn owners(group: &GroupDescription) -> Owners {
-    let mut owners = Owners::new();
-    for member in &group.members {
-        for (topic, indexes) in &member.assigned {
-            for index in indexes {
-                let owner = (member.id.clone(), member.client_id.clone());
-                owners.insert((topic.clone(), *index), owner);
-            }
-        }
-    }
-    owners
-}
-
-fn member(member: &ottla_client::GroupMember) -> Member {
-    Member {
-        id: member.id.clone(),
-        instance_id: member.instance_id.clone(),
-        client_id: member.client_id.clone(),
-        host: member.host.clone(),
-        partitions: member.assigned.values().map(Vec::len).sum(),
-    }
-}
-
-async fn near_group(admin: &Admin, id: &str, failure: Failure) -> Failure {
+pub(super) async fn near_group(admin: &Admin, id: &str, failure: Failure) -> Failure {
     if failure.exit != Exit::NotFound {
         return failure;
     }
     let groups = admin.list_groups().await.unwrap_or_default();
+    let newer = |kind: &str| ["share", "streams"].contains(&kind);
+    if let Some(kind) = groups.iter().find(|it| it.id == id && newer(&it.kind)).map(|it| &it.kind)
+        && !matches!(admin.describe_share_group(id).await, Ok(Some(_)))
+        && !matches!(admin.describe_streams_group(id).await, Ok(Some(_)))
+    {
+        return Failure::new(
+            Exit::NotFound,
+            format!("{id} is a {kind} group, and the cluster has turned those off"),
+        )
+        .with_hint(format!("kafka-features upgrade --feature {kind}.version=1 turns them on."));
+    }
     with_name(id, groups.iter().map(|group| group.id.as_str()), failure)
 }
 
@@ -508,51 +360,5 @@ mod tests {
         assert_eq!(topic_and_partitions("t").unwrap(), ("t", vec![]));
         assert_eq!(topic_and_partitions("t:0,2").unwrap(), ("t", vec![0, 2]));
         assert!(topic_and_partitions("t:x").is_err());
-    }
-
-    #[test]
-    fn a_description_shows_lag_and_owner() {
-        let progress = |partition, committed, end: u64, client: Option<&str>| Progress {
-            topic: "orders".to_owned(),
-            partition,
-            committed,
-            end: Some(end),
-            lag: committed.map(|own: u64| end - own),
-            member: client.map(|client| format!("{client}-1")),
-            client_id: client.map(str::to_owned),
-        };
-        let group = Described {
-            group: "billing".to_owned(),
-            state: "Stable".to_owned(),
-            protocol: "consumer".to_owned(),
-            assignor: "range".to_owned(),
-            members: vec![Member {
-                id: "app-1".to_owned(),
-                instance_id: None,
-                client_id: "app".to_owned(),
-                host: "/127.0.0.1".to_owned(),
-                partitions: 0,
-            }],
-            offsets: vec![progress(0, Some(7), 17, Some("app")), progress(1, None, 3, None)],
-            total_lag: 10,
-        };
-        let mut text = Text::default();
-        vec![group].text(&mut text);
-        assert_eq!(
-            text.into_string(),
-            "\
-group           billing
-state           Stable
-assignor        range
-members         1
-lag             10
-
-TOPIC   PARTITION  COMMITTED  END  LAG  CLIENT  MEMBER
-orders          0          7   17   10  app     app-1
-orders          1          -    3    -  -       -
-
-1 members without a partition
-"
-        );
     }
 }

@@ -13,6 +13,7 @@ mod partitions;
 mod quotas;
 mod scram;
 mod share;
+mod streams;
 mod topics;
 mod transactions;
 
@@ -41,7 +42,8 @@ pub use offsets::{OffsetAt, OffsetSpec};
 pub use partitions::{Election, PartitionOutcome, Reassignment, TopicPartition};
 pub use quotas::{ClientQuotas, QuotaMatch, QuotaType};
 pub use scram::{ScramAlteration, ScramCredential, ScramMechanism};
-pub use share::ShareOffset;
+pub use share::{InFlight, ShareOffset};
+pub use streams::{StreamsGroup, StreamsMember, StreamsTasks, Subtopology};
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{PartitionProducer, TransactionDescription, TransactionListing};
 

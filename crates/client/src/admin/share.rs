@@ -8,17 +8,24 @@ use ottla_protocol::alter_share_group_offsets_request::{
 };
 use ottla_protocol::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use ottla_protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use ottla_protocol::share_acknowledge_request::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+};
+use ottla_protocol::share_fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::{
     AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest, share_group_describe_response,
+    DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
+    ShareGroupDescribeRequest, share_group_describe_response,
 };
-use ottla_types::{ErrorCode, Offset, PartitionIndex};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
 use super::topics::no_answer;
-use super::{Admin, GroupDescription, GroupMember, Node};
+use super::{Admin, ConsumerMember, GroupDescription, GroupMember, Node};
 use crate::client::Keeps;
 use crate::error::{ClientError, Refusal};
+use crate::group::new_member_id;
 use crate::reach::Purpose;
+use crate::share::Acknowledgement;
 
 /// How far a share group is in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +35,26 @@ pub struct ShareOffset {
     pub start: Offset,
     /// The records after it that are not done; `None` if the broker cannot tell.
     pub lag: Option<u64>,
+    /// The epoch of the leader that has last read the group's state.
+    pub leader_epoch: Option<LeaderEpoch>,
 }
+
+/// The records of a partition that a share group has got and is not done with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InFlight {
+    /// Their number.
+    pub records: u64,
+    /// The oldest, which holds up the start offset.
+    pub oldest: Offset,
+    /// How often it was delivered.
+    pub deliveries: u16,
+    /// The member that holds it, if one does.
+    pub holder: Option<String>,
+}
+
+/// The session epoch of Ottla's requests about records in flight.
+const OVERSIGHT: i32 = -2;
 
 impl Admin {
     /// Describes a share group; `None` if there is none of this id, or the cluster has no share groups.
@@ -99,7 +125,11 @@ impl Admin {
                     offsets.extend(found.map(|(index, start)| {
                         (
                             (topic.topic_name.as_str().to_owned(), index),
-                            ShareOffset { start, lag: it.lag.try_into().ok() },
+                            ShareOffset {
+                                start,
+                                lag: it.lag.try_into().ok(),
+                                leader_epoch: LeaderEpoch::from_wire(it.leader_epoch),
+                            },
                         )
                     }));
                 }
@@ -107,6 +137,80 @@ impl Admin {
             Ok(offsets)
         };
         self.client.retry(&what(), true, ask).await
+    }
+
+    /// The records in flight of those of these partitions that have any. Only Ottla's brokers tell them.
+    ///
+    /// # Errors
+    /// When a leader does not answer or refuses; Kafka's refuse with `SHARE_SESSION_NOT_FOUND`.
+    pub async fn records_in_flight(
+        &self,
+        id: &str,
+        topic: &str,
+        indexes: &[PartitionIndex],
+    ) -> Result<BTreeMap<PartitionIndex, InFlight>, ClientError> {
+        let (mut leaders, mut all) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        let topic_id = self.client.refreshed_topic(topic, false).await?.id;
+        for index in indexes {
+            let partition =
+                FetchPartition { partition_index: index.to_wire(), ..Default::default() };
+            leaders.entry(self.client.leader_id(topic, *index).await?).or_default().push(partition);
+        }
+        for (leader, partitions) in leaders {
+            let request = ShareFetchRequest {
+                group_id: Some(Str::from(id)),
+                member_id: Some(new_member_id()),
+                share_session_epoch: OVERSIGHT,
+                topics: vec![FetchTopic { topic_id, partitions }],
+                ..Default::default()
+            };
+            let response = self.client.node(leader).await?.send(&request).await?;
+            let what = || format!("records in flight of group {id} in {topic}");
+            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+                Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
+                all.extend(PartitionIndex::from_wire(it.partition_index).zip(in_flight(&it)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Takes a record in flight from the member that holds it, if one does. It is delivered again, or with `archives`
+    /// treated as rejected. Only Ottla's brokers do that.
+    ///
+    /// # Errors
+    /// As [`Self::records_in_flight`], and when the record is not in flight.
+    pub async fn overrule_record(
+        &self,
+        id: &str,
+        (topic, index, offset): (&str, PartitionIndex, Offset),
+        archives: bool,
+    ) -> Result<(), ClientError> {
+        let answer = if archives { Acknowledgement::Reject } else { Acknowledgement::Release };
+        let (first_offset, last_offset) = (offset.to_wire(), offset.to_wire());
+        let batch = AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![answer as i8],
+        };
+        let partitions = vec![AcknowledgePartition {
+            partition_index: index.to_wire(),
+            acknowledgement_batches: vec![batch],
+        }];
+        let topic_id = self.client.refreshed_topic(topic, false).await?.id;
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(Str::from(id)),
+            member_id: Some(new_member_id()),
+            share_session_epoch: OVERSIGHT,
+            topics: vec![AcknowledgeTopic { topic_id, partitions }],
+            ..Default::default()
+        };
+        let response = self.client.leader(topic, index).await?.send(&request).await?;
+        let what = || format!("offset {offset} of {topic}-{index} in group {id}");
+        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
+        Ok(all
+            .try_for_each(|it| Refusal::check(it.error_code, it.error_message.as_deref(), what))?)
     }
 
     /// Lets a share group without members start over at these offsets; it forgets what it has done after them.
@@ -165,6 +269,16 @@ impl Admin {
     }
 }
 
+fn in_flight(data: &ottla_protocol::share_fetch_response::PartitionData) -> Option<InFlight> {
+    let (ranges, oldest) = (data.acquired_records.iter(), data.acquired_records.first()?);
+    Some(InFlight {
+        records: ranges.map(|it| it.last_offset.abs_diff(it.first_offset) + 1).sum(),
+        oldest: Offset::from_wire(oldest.first_offset)?,
+        deliveries: oldest.delivery_count.unsigned_abs(),
+        holder: data.error_message.as_deref().map(str::to_owned),
+    })
+}
+
 fn member(member: &share_group_describe_response::Member) -> GroupMember {
     let assigned = member.assignment.topic_partitions.iter().map(|topic| {
         let indexes = topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
@@ -176,6 +290,10 @@ fn member(member: &share_group_describe_response::Member) -> GroupMember {
         client_id: member.client_id.as_str().to_owned(),
         host: member.client_host.as_str().to_owned(),
         assigned: assigned.collect(),
-        consumer: None,
+        consumer: Some(ConsumerMember {
+            epoch: member.member_epoch,
+            target: BTreeMap::new(),
+            upgraded: None,
+        }),
     }
 }

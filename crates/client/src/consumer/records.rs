@@ -38,7 +38,8 @@ pub(super) fn read(
     Ok(())
 }
 
-fn read_batch(
+/// Adds the records of one batch from `next` on.
+pub(crate) fn read_batch(
     (topic, index): &Partition,
     batch: &Batch,
     next: Offset,

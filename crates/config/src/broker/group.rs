@@ -62,17 +62,23 @@ pub struct Bounded {
 }
 
 impl Bounded {
-    fn read(r: &Reader<'_>, what: &str) -> Self {
+    pub(super) fn read(r: &Reader<'_>, kind: &str, what: &str) -> Self {
         Self {
-            value: r.millis(&format!("group.consumer.{what}.ms")),
-            min: r.millis(&format!("group.consumer.min.{what}.ms")),
-            max: r.millis(&format!("group.consumer.max.{what}.ms")),
+            value: r.millis(&format!("group.{kind}.{what}.ms")),
+            min: r.millis(&format!("group.{kind}.min.{what}.ms")),
+            max: r.millis(&format!("group.{kind}.max.{what}.ms")),
         }
     }
 
     /// A group's own time, within the bounds.
     pub fn within(&self, own: Duration) -> Duration {
         own.min(self.max).max(self.min)
+    }
+
+    /// The time of a group that may have set its own, in milliseconds.
+    pub fn or_own(&self, own: Option<&str>) -> Duration {
+        let millis = own.and_then(|text| text.trim().parse().ok());
+        millis.map_or(self.value, |millis| self.within(Duration::from_millis(millis)))
     }
 }
 
@@ -99,9 +105,9 @@ impl ConsumerGroups {
             "group.consumer.assignors must name assignors that there are: uniform, range".to_owned()
         });
         Self {
-            session_timeout: Bounded::read(r, "session.timeout"),
-            heartbeat_interval: Bounded::read(r, "heartbeat.interval"),
-            assignment_interval: Bounded::read(r, "assignment.interval"),
+            session_timeout: Bounded::read(r, "consumer", "session.timeout"),
+            heartbeat_interval: Bounded::read(r, "consumer", "heartbeat.interval"),
+            assignment_interval: Bounded::read(r, "consumer", "assignment.interval"),
             members_max: r.count("group.consumer.max.size"),
             assignors,
             migration_policy: r.text("group.consumer.migration.policy").unwrap_or_default(),

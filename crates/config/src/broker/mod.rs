@@ -11,6 +11,7 @@ mod quotas;
 mod replication;
 mod security;
 mod share;
+mod streams;
 mod topic;
 mod transaction;
 
@@ -29,7 +30,8 @@ pub use security::{
     AuthorizerConfig, ClientAuth, IssuerConfig, ListenerSecurity, SaslConfig, SecurityConfig,
     StoreConfig, TlsConfig, TokenConfig,
 };
-pub use share::{ShareConfig, ShareGroupConfig, ShareStart};
+pub use share::{DEAD_LETTER_TOPIC, ShareConfig, ShareGroupConfig, ShareStart};
+pub use streams::StreamsConfig;
 pub use topic::{
     CleanupPolicy, Compression, Durability, ThrottledReplicas, TimestampType, TopicConfig,
     effective_topic_texts,
@@ -86,6 +88,8 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// Share groups.
     pub shares: ShareConfig,
+    /// Streams groups.
+    pub streams: StreamsConfig,
     /// Transactions.
     pub transactions: TransactionConfig,
     /// Idle time after which a producer's sequence state is forgotten.
@@ -356,6 +360,7 @@ impl BrokerConfig {
             controller: ControllerConfig::read(r),
             groups: GroupConfig::read(r),
             shares: ShareConfig::read(r),
+            streams: StreamsConfig::read(r),
             transactions: TransactionConfig::read(r),
             producer_id_expiration: r.millis("producer.id.expiration.ms"),
             telemetry_max_bytes: r.count("telemetry.max.bytes"),

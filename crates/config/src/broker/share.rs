@@ -26,6 +26,10 @@ pub struct ShareConfig {
     pub load_buffer_bytes: u64,
     /// Number of the codec in which share state is written.
     pub compression_codec: u8,
+    /// What the name of a dead letter topic must begin with.
+    pub dead_letter_prefix: String,
+    /// Whether a missing dead letter topic is created.
+    pub creates_dead_letter_topics: bool,
     /// Default, lower and upper bound of each of [`BOUNDED`].
     bounded: [[u64; 3]; BOUNDED.len()],
 }
@@ -52,6 +56,8 @@ pub struct ShareGroupConfig {
     pub read_committed: bool,
     /// Where the group begins in a partition.
     pub start: ShareStart,
+    /// Whether it names a dead letter topic.
+    pub has_dead_letters: bool,
 }
 
 /// A value of `share.auto.offset.reset`.
@@ -64,6 +70,9 @@ pub enum ShareStart {
     /// At the first record that is at most so old.
     Ago(Duration),
 }
+
+/// The key of a group that names its dead letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Keys of a group, after `share.`, for which the broker has a default and bounds.
 const BOUNDED: [&str; 6] = [
@@ -93,12 +102,17 @@ impl ShareConfig {
             prune_interval: r.millis("share.coordinator.state.topic.prune.interval.ms"),
             load_buffer_bytes: r.bytes("share.coordinator.load.buffer.size"),
             compression_codec: u8::try_from(codec).unwrap_or(0),
+            dead_letter_prefix: r
+                .text("errors.deadletterqueue.topic.name.prefix")
+                .unwrap_or_default(),
+            creates_dead_letter_topics: r.flag("errors.deadletterqueue.auto.create.topics.enable"),
             bounded: BOUNDED.map(bounds),
         }
     }
 
     /// The settings of a group; `own` returns its value of a key.
     pub fn of_group<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> ShareGroupConfig {
+        let has_dead_letters = own(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
         let own = |key: &str| own(&format!("share.{key}")).map(str::trim);
         let mut numbers = [0; BOUNDED.len()];
         for ((number, key), [value, min, max]) in numbers.iter_mut().zip(BOUNDED).zip(self.bounded)
@@ -117,6 +131,7 @@ impl ShareConfig {
             renews: own("renew.acknowledge.enable")
                 .is_none_or(|text| text.eq_ignore_ascii_case("true")),
             read_committed: own("isolation.level") == Some("read_committed"),
+            has_dead_letters,
             start: own("auto.offset.reset")
                 .and_then(ShareStart::parse)
                 .unwrap_or(ShareStart::Latest),

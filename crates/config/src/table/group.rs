@@ -3,7 +3,7 @@
 //! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
 //! status are ours. A row ends with its description.
 
-use crate::key::{Key, int, list, long, short, string};
+use crate::key::{Key, boolean, int, list, long, short, string};
 
 /// Consumer groups, their offsets, and the internal topic that keeps them.
 #[rustfmt::skip] // one key reads as one entry
@@ -150,42 +150,44 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Number of the codec in which share state is written."),
     int("share.coordinator.state.topic.prune.interval.ms").or("300000").at_least(1).low().internal()
         .doc("How often superseded share state is deleted."),
+    boolean("errors.deadletterqueue.auto.create.topics.enable").or("false").cluster_wide()
+        .doc("Create the dead letter topic of a share group if it is missing."),
+    string("errors.deadletterqueue.topic.name.prefix").or("dlq.").cluster_wide()
+        .doc("What the name of every dead letter topic must begin with."),
     int("group.streams.session.timeout.ms").or("45000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Session timeout of streams groups."),
     int("group.streams.min.session.timeout.ms").or("45000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Lower bound for the session timeout of streams groups."),
     int("group.streams.max.session.timeout.ms").or("60000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Upper bound for the session timeout of streams groups."),
     int("group.streams.heartbeat.interval.ms").or("5000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Heartbeat interval given to members of streams groups."),
     int("group.streams.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Lower bound for the heartbeat interval of streams groups."),
     int("group.streams.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Upper bound for the heartbeat interval of streams groups."),
     int("group.streams.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
-        .not_yet("streams groups (KIP-1071)")
         .doc("Shortest time between two assignments of a streams group."),
     int("group.streams.min.assignment.interval.ms").or("0").at_least(0)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Lower bound for the assignment interval of streams groups."),
     int("group.streams.max.assignment.interval.ms").or("15000").at_least(0)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Upper bound for the assignment interval of streams groups."),
-    int("group.streams.max.size").or("2147483647").at_least(1).not_yet("streams groups (KIP-1071)")
+    int("group.streams.max.size").or("2147483647").at_least(1)
         .doc("Most members of a streams group."),
     int("group.streams.num.standby.replicas").or("0").at_least(0)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Standby copies of each task's state."),
     int("group.streams.max.standby.replicas").or("2").at_least(0)
-        .not_yet("streams groups (KIP-1071)")
         .doc("Upper bound for the standby copies of a group."),
+    int("group.streams.num.warmup.replicas").or("2").at_least(0)
+        .doc("Most tasks of a group whose state is copied at a time before they move; with 0 they move at once."),
+    int("group.streams.max.warmup.replicas").or("20").at_least(0)
+        .doc("Upper bound for the warm-up tasks of a group."),
+    long("group.streams.acceptable.recovery.lag").or("10000").at_least(0)
+        .doc("A warm-up task takes over when it lacks at most so many records."),
+    int("group.streams.task.offset.interval.ms").or("60000").at_least(1)
+        .doc("Interval at which members tell how far their copies of state are."),
+    int("group.streams.min.task.offset.interval.ms").or("15000").at_least(1)
+        .doc("Lower bound for that interval of a group."),
     int("group.streams.initial.rebalance.delay.ms").or("3000").at_least(0)
-        .not_yet("streams groups (KIP-1071)")
         .doc("How long an empty streams group waits for more members before its first assignment."),
 ];

@@ -2,7 +2,8 @@
 //!
 //! Everything else is made from it: the parser's types and bounds, the documentation, suggestions
 //! for misspelt keys, DescribeConfigs, the validation of topic configs and of dynamic changes.
-//! It knows the 340 public and 20 internal broker keys of Apache Kafka 4.3 and this server's own.
+//! It knows the 340 public and 20 internal broker keys of Apache Kafka 4.3, 4.4's for dead letters and warm-up tasks, and
+//! this server's own.
 
 mod group;
 mod log;

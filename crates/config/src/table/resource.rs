@@ -3,7 +3,7 @@
 //! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
 //! status are ours. A row ends with its description.
 
-use crate::key::{Check, Key, boolean, int, list, same, string};
+use crate::key::{Check, Key, boolean, int, list, long, same, string};
 
 /// Configs of a group.
 #[rustfmt::skip] // one key reads as one entry
@@ -17,6 +17,10 @@ pub(super) const KEYS: &[Key] = &[
     int("consumer.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.consumer.session.timeout.ms")])
         .doc("Silence after which a member leaves the group."),
+    boolean("errors.deadletterqueue.copy.record.enable").or("false")
+        .doc("Copy key and value of a record into its dead letter."),
+    string("errors.deadletterqueue.topic.name").or("")
+        .doc("Topic for records that are rejected or delivered too often; needs share.version=2."),
     int("share.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.share.assignment.interval.ms")])
         .doc("Shortest time between two assignments of this group."),
@@ -41,26 +45,30 @@ pub(super) const KEYS: &[Key] = &[
     int("share.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.share.session.timeout.ms")])
         .doc("Silence after which a member leaves the group."),
+    long("streams.acceptable.recovery.lag").or("10000").at_least(0)
+        .from(&[same("group.streams.acceptable.recovery.lag")])
+        .doc("A warm-up task takes over when it lacks at most so many records."),
     int("streams.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.streams.assignment.interval.ms")])
-        .not_yet("streams groups (KIP-1071)")
         .doc("Shortest time between two assignments of this group."),
     int("streams.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.streams.heartbeat.interval.ms")])
-        .not_yet("streams groups (KIP-1071)")
         .doc("Heartbeat interval given to members."),
     int("streams.initial.rebalance.delay.ms").or("3000").at_least(0)
         .from(&[same("group.streams.initial.rebalance.delay.ms")])
-        .not_yet("streams groups (KIP-1071)")
         .doc("How long an empty group waits for more members before its first assignment."),
     int("streams.num.standby.replicas").or("0").at_least(0)
         .from(&[same("group.streams.num.standby.replicas")])
-        .not_yet("streams groups (KIP-1071)")
         .doc("Standby copies of each task's state."),
+    int("streams.num.warmup.replicas").or("2").at_least(0)
+        .from(&[same("group.streams.num.warmup.replicas")])
+        .doc("Most tasks whose state is copied at a time before they move."),
     int("streams.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.streams.session.timeout.ms")])
-        .not_yet("streams groups (KIP-1071)")
         .doc("Silence after which a member leaves the group."),
+    int("streams.task.offset.interval.ms").or("60000").at_least(1)
+        .from(&[same("group.streams.task.offset.interval.ms")])
+        .doc("Interval at which members tell how far their copies of state are."),
 ];
 
 /// Configs of a client metrics subscription (KIP-714).

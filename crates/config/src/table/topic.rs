@@ -26,6 +26,8 @@ pub(super) const KEYS: &[Key] = &[
     long("delete.retention.ms").or("86400000").at_least(0)
         .from(&[same("log.cleaner.delete.retention.ms")])
         .doc("How long tombstones are kept when the topic is compacted."),
+    boolean("errors.deadletterqueue.group.enable").or("false")
+        .doc("Let share groups write their dead letters into this topic."),
     long("file.delete.delay.ms").or("60000").at_least(0)
         .from(&[same("log.segment.delete.delay.ms")])
         .doc("How long a deleted segment stays on disk under its .deleted name."),

@@ -307,3 +307,34 @@ func textOf(bytes []byte) *string {
 	text := string(bytes)
 	return &text
 }
+
+// Queue releases odd offsets once, accepts so many records, and returns offset and count of each delivery.
+func (f franz) Queue(group, topic string, count int) ([][2]int64, error) {
+	client, err := f.open(kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100*time.Millisecond))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	limit, cancel := context.WithTimeout(background, patience)
+	defer cancel()
+	var got [][2]int64
+	for 0 < count {
+		fetches := client.PollFetches(limit)
+		if err := fetches.Err(); err != nil {
+			return nil, err
+		}
+		for _, record := range fetches.Records() {
+			got = append(got, [2]int64{record.Offset, int64(record.DeliveryCount())})
+			if record.Offset%2 == 1 && record.DeliveryCount() == 1 {
+				record.Ack(kgo.AckRelease)
+				continue
+			}
+			record.Ack(kgo.AckAccept)
+			count--
+		}
+		if err := client.FlushAcks(limit); err != nil {
+			return nil, err
+		}
+	}
+	return got, nil
+}

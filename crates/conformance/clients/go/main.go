@@ -191,6 +191,11 @@ func (d *driver) execute(c Command) (any, error) {
 		return d.consume(c)
 	case "count":
 		return d.count(c)
+	case "queue":
+		if client, has := d.client.(franz); has {
+			return client.Queue(c.Group, c.Topic, c.Count)
+		}
+		return nil, Unsupported("has no share consumer")
 	case "since":
 		offset, err := d.client.Since(c.Topic, c.Timestamp)
 		if offset < 0 {

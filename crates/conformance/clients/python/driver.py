@@ -170,6 +170,9 @@ class Driver:
                 number += 1
         return sorted(seen)
 
+    def queue(self, command):
+        return self.client.queue(command["group"], command["topic"], command["count"], PATIENCE)
+
     def transact(self, command):
         return self.client.transact(command["topic"], command["group"], command["transactions"])
 

@@ -1,6 +1,7 @@
 """confluent-kafka: librdkafka for Python."""
 
 import importlib.metadata
+import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, libversion
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
@@ -40,6 +41,23 @@ class Client:
 
     def create(self, topic, partitions, configs):
         self.admin.create_topics([NewTopic(topic, partitions, 1, config=configs)])[topic].result(LIMIT)
+
+    def queue(self, group, topic, count, patience):
+        # Older releases have no share consumer.
+        from confluent_kafka import AcknowledgeType, ShareConsumer
+
+        got, end = [], time.monotonic() + patience
+        with ShareConsumer({**self.settings, "group.id": group, "share.acknowledgement.mode": "explicit"}) as member:
+            member.subscribe([topic])
+            while 0 < count and time.monotonic() < end:
+                for record in member.poll(0.5):
+                    got.append([record.offset(), record.delivery_count()])
+                    accepts = record.offset() % 2 == 0 or 1 < record.delivery_count()
+                    member.acknowledge(record, AcknowledgeType.ACCEPT if accepts else AcknowledgeType.RELEASE)
+                    count -= accepts
+                for error in filter(None, member.commit_sync(LIMIT).values()):
+                    raise error
+        return got
 
     def describe(self, topic):
         return len(self.admin.list_topics(topic, timeout=LIMIT).topics[topic].partitions)

@@ -154,6 +154,12 @@ fn every_panel_finds_something() -> Result<()> {
         let create = ["topic", "create", topic, "--config", config];
         ottla_at(world.node.bootstrap(), &create, "")?;
     }
+    // A queue has a lag while it has a member.
+    let links = world.node.folder();
+    run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", LIMIT)?;
+    let mut member = Command::new(links.join("kafka-console-share-consumer.sh"));
+    member.args(["--bootstrap-server", world.node.bootstrap(), "--topic", "narrow"]);
+    let _member = Process::start(&mut member, &links.join("member.log"))?;
     let mut open = queries(&world.node)?;
     ensure!(!open.is_empty(), "no queries");
     open.retain(|(_, query)| !EXCEPTIONS.iter().any(|(part, _)| query.contains(part)));

@@ -11,10 +11,11 @@ use ottla_conformance::ensure_java;
 use ottla_conformance::script::{self, Side, Step, differences};
 use ottla_testkit::{Kind, Node, NodeOptions, wait_for};
 
-const SCRIPTS: [(&str, &str); 5] = [
+const SCRIPTS: [(&str, &str); 6] = [
     ("script.txt", include_str!("differential/script.txt")),
     ("edges.txt", include_str!("differential/edges.txt")),
     ("consumer_groups.txt", include_str!("differential/consumer_groups.txt")),
+    ("streams_groups.txt", include_str!("differential/streams_groups.txt")),
     ("controller.txt", include_str!("differential/controller.txt")),
     ("texts.txt", include_str!("differential/texts.txt")),
 ];
@@ -37,6 +38,9 @@ fn answers_are_kafkas() -> Result<()> {
     let options = NodeOptions::default()
         .with("ottla.produce.validation", "records")
         .with("group.consumer.assignment.interval.ms", "0")
+        .with("group.streams.assignment.interval.ms", "0")
+        .with("group.streams.initial.rebalance.delay.ms", "0")
+        .with("group.streams.num.standby.replicas", "1")
         .with("auto.create.topics.enable", "false")
         // Retention begins at this time after each start, and the nodes start one after the other: records with old
         // timestamps would be gone from one of them only.
@@ -65,12 +69,12 @@ fn answers_are_kafkas() -> Result<()> {
             let right = right.with_context(|| format!("Ottla, {}\n{}", context(), ottla.tail()))?;
             compared += 1;
             let mut different = differences(&left, &right);
-            if in_passing(&different) {
+            if in_passing(&step, &different) {
                 let settled = wait_for("a group to settle", SETTLING, || {
                     let answers =
                         (sides.0.execute(&step, version), sides.1.execute(&step, version));
                     let (Ok(left), Ok(right)) = answers else { return None };
-                    Some(differences(&left, &right)).filter(|again| !in_passing(again))
+                    Some(differences(&left, &right)).filter(|again| !in_passing(&step, again))
                 });
                 different = settled.unwrap_or(different);
             }
@@ -106,9 +110,10 @@ fn answers_are_kafkas() -> Result<()> {
 }
 
 /// Whether the difference is a group's state. Kafka changes it after its answer, so an early request may see a state
-/// that does not last.
-fn in_passing(different: &[(String, String, String)]) -> bool {
-    different.iter().any(|(path, ..)| path.ends_with("groupState"))
+/// that does not last. A list of the groups in some state also differs while a session has ended on one side only.
+fn in_passing(step: &Step, different: &[(String, String, String)]) -> bool {
+    let lists = step.api.name() == "ListGroups";
+    different.iter().any(|(path, ..)| path.ends_with("groupState") || lists && path == "groups.len")
 }
 
 /// Returns every step with the name of its file. `OTTLA_SCRIPT` selects a single file.

@@ -24,6 +24,12 @@ fn three() -> Result<Cluster> {
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
         "broker.session.timeout.ms=3000",
         "broker.heartbeat.interval.ms=500",
+        "group.streams.min.session.timeout.ms=8000",
+        "group.streams.session.timeout.ms=8000",
+        "group.streams.min.heartbeat.interval.ms=500",
+        "group.streams.heartbeat.interval.ms=500",
+        "group.streams.initial.rebalance.delay.ms=500",
+        "group.streams.num.standby.replicas=1",
     ];
     Cluster::start(3, &overrides)
 }

@@ -6,6 +6,7 @@
 //! equal again in the output, `{dir}` the test's folder, `{data}` the broker's.
 
 mod files;
+mod kinds;
 mod running;
 
 use std::path::Path;

@@ -1,15 +1,19 @@
 //! Share groups with Java's KafkaShareConsumer: beside Apache Kafka, in turns with it, and while brokers die.
 
+mod members;
+mod stuck;
+
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use ottla_conformance::script::{self, Entrance, Side};
 use ottla_conformance::{Driver, Setup, ensure_java};
 use ottla_testkit::{Cluster, Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(120);
-const SETTINGS: [(&str, &str); 9] = [
+const SETTINGS: [(&str, &str); 12] = [
     ("group.share.heartbeat.interval.ms", "200"),
     ("group.share.min.heartbeat.interval.ms", "200"),
     ("group.share.assignment.interval.ms", "0"),
@@ -18,6 +22,9 @@ const SETTINGS: [(&str, &str); 9] = [
     ("share.coordinator.state.topic.num.partitions", "3"),
     ("share.coordinator.snapshot.update.records.per.snapshot", "2"),
     ("share.coordinator.state.topic.prune.interval.ms", "500"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
+    ("group.streams.max.session.timeout.ms", "600000"),
+    ("group.streams.session.timeout.ms", "600000"),
     ("transaction.state.log.num.partitions", "1"),
 ];
 
@@ -41,6 +48,7 @@ fn plays_the_script(kind: Kind) -> Result<()> {
         "types": "0x1 1x1 2x1 3x1 4x1; lag 1; 1x2; 1x3; 5x1; lag 0",
     });
     ensure!(transcript == expected, "{transcript:#}\n{}", node.tail());
+    members::rusts_member_works(&node)?;
     looks_after_a_group(&node)
 }
 
@@ -66,6 +74,14 @@ fn looks_after_a_group(node: &Node) -> Result<()> {
     );
     ottla("group reset-offsets types --to-offset 4 --yes")?;
     assert!(described()?.ends_with("types 0 4 6 2"));
+    let overruled = ottla("group archive types types 0 4 --yes")
+        .err()
+        .context("a record in flight")?
+        .to_string();
+    ensure!(
+        ["is not in flight", "is no Ottla"].iter().any(|why| overruled.contains(why)),
+        overruled
+    );
     ottla("group delete-offsets types types --yes")?;
     assert!(described()?.ends_with("members 0 lag 0"));
     ottla("group delete types --yes")?;
@@ -122,24 +138,49 @@ fn kafkas_tools_work_a_queue_and_read_its_records() -> Result<()> {
     Ok(())
 }
 
-/// The brokers take turns on one directory, with the group's records and the share coordinator's.
+/// Finds the streams group `app` as the last broker has described it, lets one more member join, and describes it.
+fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
+    let mut side = Side::enter(broker, [broker.bootstrap(); 2].map(Entrance::open))?;
+    let mut ask = |line: &str| side.execute(&script::parse(line)?[0], 0);
+    let describe =
+        "StreamsGroupDescribe 0 {\"groupIds\": [\"app\"]}\n  until groups[0].errorCode = 0";
+    let sorted = |mut answer: Value| {
+        let members = answer["groups"][0]["members"].as_array_mut();
+        members.into_iter().for_each(|all| all.sort_by_key(|it| it["memberId"].to_string()));
+        answer["groups"][0].take()
+    };
+    if let Some(before) = before {
+        assert_eq!(&sorted(ask(describe)?), before);
+    }
+    let member = before.and_then(|it| it["members"].as_array()).map_or(0, Vec::len).to_string();
+    let join = json!({
+        "groupId": "app", "memberId": member, "processId": member, "memberEpoch": 0, "rebalanceTimeoutMs": 60000,
+        "activeTasks": [], "standbyTasks": [], "warmupTasks": [], "userEndpoint": {"host": "h", "port": 1},
+        "topology": {"subtopologies": [{"subtopologyId": "0", "sourceTopics": ["turns"]}]},
+    });
+    ask(&format!("StreamsGroupHeartbeat 0 {join}\n  until errorCode = 0"))?;
+    Ok(sorted(ask(describe)?))
+}
+
+/// The brokers take turns on one directory, with the records of a share group, its coordinator, and a streams group.
 #[test]
 fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
     ensure_java!();
     let controller = Node::start(Kind::Ottla, options().with("process.roles", "controller"))?;
     let mut broker = Node::start_broker(Kind::Ottla, &controller, options().with("node.id", "2"))?;
-    let turn = |broker: &Node, mut command: serde_json::Value| {
+    let turn = |broker: &Node, mut command: Value| {
         command["do"] = json!("queue.turn");
         Driver::start(broker.bootstrap())?.call(&command)
     };
     assert_eq!(turn(&broker, json!({"records": 5, "letters": "axjx"}))?, "0x1 1x1 2x1 3x1 4x1");
-    let mut before = 1;
+    let (mut before, mut application) = (1, streams_turn(&broker, None)?);
     for (kind, letters, offsets) in
         [(Kind::Kafka, "xax", &[1, 3, 4][..]), (Kind::Ottla, "a", &[1, 4])]
     {
         broker.stop()?;
         broker.start_as(kind)?;
         let got = turn(&broker, json!({"letters": letters}))?;
+        application = streams_turn(&broker, Some(&application))?;
         // The client fetches ahead, and may have taken once more what it has just released.
         let is_got = |count: &u32| {
             got == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")

@@ -1,5 +1,5 @@
-//! Types the commands of documents for new users into a shell: `docs/five-minutes.md` and `docs/running-a-cluster.md`,
-//! whose printed output must be what the commands return.
+//! Types the commands of documents for new users into a shell: `docs/five-minutes.md`, `docs/queues.md` and
+//! `docs/running-a-cluster.md`, whose printed output must be what the commands return.
 //!
 //! What Kafka's tools print is in `readme/kafka.txt`; `UPDATE_EXPECT=1` writes it and the pages. Words that differ from run to run (ids, times, free space) are replaced by names. Only the ports differ from those in
 //! the documents.
@@ -55,6 +55,11 @@ fn the_page_of_five_minutes_is_what_a_newcomer_sees() -> Result<()> {
         return Ok(());
     }
     types_page("../../docs/five-minutes.md", Desk::empty(&[9092, 9093, 9404], ONE_NODE)?)
+}
+
+#[test]
+fn the_page_of_queues_is_what_a_newcomer_sees() -> Result<()> {
+    types_page("../../docs/queues.md", Desk::empty(&[9092, 9093, 9404], ONE_NODE)?)
 }
 
 #[test]
@@ -211,7 +216,7 @@ impl Desk {
 
     /// Types a command, which must succeed; returns its visible output.
     fn types(&mut self, command: &str) -> Result<String> {
-        for word in command.split_whitespace().filter(|w| w.ends_with(".sh")) {
+        for word in command.split_whitespace().filter(|w| w.ends_with(".sh") && !w.contains('/')) {
             self.provide(word)?;
         }
         let mut line = self.real(command);

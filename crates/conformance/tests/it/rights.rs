@@ -19,15 +19,9 @@ use serde_json::{Value as Json, json};
 use table::Request;
 
 /// Why outcomes differ: the beginning of a cell's name, and the reason.
-const REASONS: &[(&str, &str)] = &[
-    ("@Vote", OWN_QUORUM),
-    ("@BeginQuorumEpoch", OWN_QUORUM),
-    ("@EndQuorumEpoch", OWN_QUORUM),
-    ("StreamsGroupHeartbeat", NOT_YET),
-    ("StreamsGroupDescribe", NOT_YET),
-];
+const REASONS: &[(&str, &str)] =
+    &[("@Vote", OWN_QUORUM), ("@BeginQuorumEpoch", OWN_QUORUM), ("@EndQuorumEpoch", OWN_QUORUM)];
 const OWN_QUORUM: &str = "controllers of one quorum have messages of their own";
-const NOT_YET: &str = "streams groups come later, so the connection is closed";
 
 /// Who asks: a client without a login, a user without rights, one with those that the API needs, one that has them and is
 /// denied them too, a super user, and a broker at the listener for brokers. The third and the fourth are others for each

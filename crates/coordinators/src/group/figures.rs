@@ -32,6 +32,12 @@ pub struct GroupFigures {
     pub share_empty: usize,
     /// Share groups with members.
     pub share_stable: usize,
+    /// Streams groups in each of [`Stats::STREAMS_STATES`].
+    pub streams: [usize; 5],
+    /// Increases of the epochs of share groups since the start.
+    pub share_rebalances: u64,
+    /// The same for streams groups.
+    pub streams_rebalances: u64,
     /// Committed offsets.
     pub offsets: usize,
     /// Counted since the start, including shards that are closed now.
@@ -70,12 +76,15 @@ impl GroupFigures {
         self.share_empty += stats.share_groups_empty;
         self.share_stable += stats.share_groups_stable;
         self.offsets += stats.offsets;
-        self.count(&stats.counters);
+        self.streams.iter_mut().zip(stats.streams_groups).for_each(|(sum, more)| *sum += more);
+        self.count(stats);
     }
 
     /// Adds what a shard has counted.
-    pub(super) fn count(&mut self, more: &Counters) {
-        let sum = &mut self.counters;
+    pub(super) fn count(&mut self, stats: &Stats) {
+        self.share_rebalances += stats.share_rebalances;
+        self.streams_rebalances += stats.streams_rebalances;
+        let (sum, more) = (&mut self.counters, &stats.counters);
         sum.offset_commits += more.offset_commits;
         sum.offset_expirations += more.offset_expirations;
         sum.offset_deletions += more.offset_deletions;

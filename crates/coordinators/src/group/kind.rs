@@ -67,6 +67,6 @@ impl Kind for Groups {
     }
 
     fn retire(&self, machine: &GroupShard) {
-        self.retired.lock().count(&machine.stats().counters);
+        self.retired.lock().count(&machine.stats());
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use ottla_config::{Bounded, ConsumerGroups, ShareGroupConfig};
-use ottla_group::{ConsumerTimes, GroupId, Topic, TopicInfo, Topics};
+use ottla_config::{Bounded, ConsumerGroups, ShareGroupConfig, StreamsConfig};
+use ottla_group::{ConsumerTimes, GroupId, StreamsSettings, Topic, TopicInfo, Topics};
 use ottla_links::SharedImage;
 use ottla_metadata::{ClusterImage, ConfigKind, ImageDelta};
 use ottla_types::{PartitionIndex, TopicId};
@@ -62,13 +62,8 @@ pub(super) fn own_times(
     image: &ClusterImage,
     broker: &ConsumerGroups,
 ) -> BTreeMap<GroupId, ConsumerTimes> {
-    let groups = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigKind::Group);
-    let times = groups.map(|(resource, configs)| {
-        let own = |key: &str, bounded: &Bounded| {
-            let millis = configs.get(key).and_then(|text| text.trim().parse().ok());
-            let own = millis.map(|millis| bounded.within(Duration::from_millis(millis)));
-            own.unwrap_or(bounded.value)
-        };
+    let times = configured_groups(image).map(|(group, own)| {
+        let own = |key: &str, bounded: &Bounded| bounded.or_own(own(key));
         let times = ConsumerTimes {
             session_timeout: own("consumer.session.timeout.ms", &broker.session_timeout),
             heartbeat_interval: own("consumer.heartbeat.interval.ms", &broker.heartbeat_interval),
@@ -77,7 +72,7 @@ pub(super) fn own_times(
                 &broker.assignment_interval,
             ),
         };
-        (GroupId::from(resource.name.as_str()), times)
+        (GroupId::from(group), times)
     });
     times.collect()
 }
@@ -85,4 +80,39 @@ pub(super) fn own_times(
 pub(super) fn share_times(config: &ShareGroupConfig) -> ConsumerTimes {
     let ShareGroupConfig { session_timeout, heartbeat_interval, assignment_interval, .. } = *config;
     ConsumerTimes { session_timeout, heartbeat_interval, assignment_interval }
+}
+
+/// The groups that have settings of their own, each with its value of a key.
+pub(crate) fn configured_groups<'a>(
+    image: &'a ClusterImage,
+) -> impl Iterator<Item = (&'a str, impl Fn(&str) -> Option<&'a str>)> {
+    let groups = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigKind::Group);
+    groups.map(|(resource, own)| (resource.name.as_str(), |key: &str| own.get(key).map(|it| &**it)))
+}
+
+pub(super) fn streams_settings<'a>(
+    broker: &StreamsConfig,
+    own: impl Fn(&str) -> Option<&'a str>,
+) -> StreamsSettings {
+    let number = |key| own(key).and_then(|text| text.trim().parse::<u32>().ok());
+    let mut settings = StreamsSettings::default();
+    settings.times = ConsumerTimes {
+        session_timeout: broker.session_timeout.or_own(own("streams.session.timeout.ms")),
+        heartbeat_interval: broker.heartbeat_interval.or_own(own("streams.heartbeat.interval.ms")),
+        assignment_interval: broker
+            .assignment_interval
+            .or_own(own("streams.assignment.interval.ms")),
+    };
+    let delay = number("streams.initial.rebalance.delay.ms");
+    settings.initial_delay =
+        delay.map_or(broker.initial_delay, |it| Duration::from_millis(it.into()));
+    let standbys = number("streams.num.standby.replicas").unwrap_or(broker.standbys);
+    settings.standbys = super::size(standbys.min(broker.standbys_max));
+    let warmups = number("streams.num.warmup.replicas").unwrap_or(broker.warmups);
+    settings.warmups = super::size(warmups.min(broker.warmups_max));
+    let lag = own("streams.acceptable.recovery.lag").and_then(|text| text.trim().parse().ok());
+    settings.recovery_lag = lag.unwrap_or(broker.recovery_lag);
+    settings.offsets_interval =
+        broker.offsets_interval.or_own(own("streams.task.offset.interval.ms"));
+    settings
 }

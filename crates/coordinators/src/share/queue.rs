@@ -1,28 +1,22 @@
-//! One share-partition at its leader. Requests are handled under its lock; its task reads its state, writes the changes
-//! and lets locks expire.
-//!
-//! One write is under way at a time, and the next has all that has changed meanwhile, so members share their commits.
+//! One share-partition at its leader. Requests are handled under its lock; [its task](super::task) does what takes time.
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use ottla_codec::RecordData;
-use ottla_config::{ShareGroupConfig, ShareStart};
+use ottla_codec::{FileRange, RecordData};
+use ottla_config::ShareGroupConfig;
 use ottla_log::ReadBuffers;
-use ottla_partitions::{Partition, Reach, Refusal, Seek, Wait};
+use ottla_partitions::{Partition, Reach, Refusal, Wait};
 use ottla_share::{
-    Ack, Acquired, Ask, Member, Mode, Revision, Rules, ShareKey, SharePartition, StateEpoch,
-    Stored, Update,
+    Ack, Acquired, Member, Mode, Revision, Rules, ShareError, ShareKey, SharePartition,
 };
-use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, Offset};
+use ottla_types::{LeaderEpoch, MonoTime, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
 
-use super::Queues;
-use super::store::{PAUSE_MAX, PAUSE_MIN, passes};
-use crate::error_code::{share_refusal, told_to_members};
+use super::meters::QueueMeters;
+use super::{Queues, task};
+use crate::error_code::share_refusal;
 
 /// One partition that this broker leads, as one share group reads it.
 pub struct Queue {
@@ -30,20 +24,21 @@ pub struct Queue {
     pub partition: Arc<Partition>,
     pub(super) key: ShareKey,
     pub(super) epoch: LeaderEpoch,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
+    meters: QueueMeters,
     /// Wakes the task.
-    work: Notify,
+    pub(super) work: Notify,
     /// What is stored, and why no more will be.
-    saved: watch::Sender<(Revision, Option<Refusal>)>,
+    pub(super) saved: watch::Sender<(Revision, Option<Refusal>)>,
 }
 
-struct State {
-    phase: Phase,
+pub(super) struct State {
+    pub(super) phase: Phase,
     /// Fetches that wait for records to come back, or for room.
     waiting: Vec<Weak<Wait>>,
 }
 
-enum Phase {
+pub(super) enum Phase {
     Loading,
     Serving(SharePartition),
     Closed(Refusal),
@@ -76,7 +71,7 @@ pub struct Delivery {
 }
 
 impl State {
-    fn serving(&mut self) -> Result<Option<&mut SharePartition>, Refusal> {
+    pub(super) fn serving(&mut self) -> Result<Option<&mut SharePartition>, Refusal> {
         match &mut self.phase {
             Phase::Loading => Ok(None),
             Phase::Serving(core) => Ok(Some(core)),
@@ -84,7 +79,7 @@ impl State {
         }
     }
 
-    fn wake(&mut self) {
+    pub(super) fn wake(&mut self) {
         self.waiting.drain(..).filter_map(|wait| wait.upgrade()).for_each(|wait| wait.event());
     }
 }
@@ -98,6 +93,7 @@ impl Queue {
     ) -> Arc<Self> {
         let state = Mutex::new(State { phase: Phase::Loading, waiting: Vec::new() });
         let queue = Arc::new(Self {
+            meters: QueueMeters::new(&queues.replicas.node.metrics, Some(partition.topic())),
             partition,
             key,
             epoch,
@@ -105,11 +101,7 @@ impl Queue {
             work: Notify::new(),
             saved: watch::Sender::default(),
         });
-        let task = Task { queues: queues.clone(), queue: queue.clone() };
-        tokio::spawn(async move {
-            let Err(why) = task.run().await;
-            task.queues.drop_queue(&task.queue, why);
-        });
+        tokio::spawn(task::run(queues.clone(), queue.clone()));
         queue
     }
 
@@ -121,6 +113,14 @@ impl Queue {
         }
         state.waiting.push(Arc::downgrade(wait));
         self.partition.wake_at_change(wait);
+    }
+
+    /// Counts a fetch; returns what the disk must read before the next records can be delivered.
+    pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
+        self.meters.fetched();
+        let next = self.with(|core| core.wanted(&rules(config), 1))??;
+        // A member takes some hundred records, whatever number of bytes it allows.
+        self.partition.on_disk(next.start, max_bytes.min(READ_AHEAD_MAX))
     }
 
     /// Locks the next records for a member; there may be none.
@@ -188,15 +188,50 @@ impl Queue {
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, Refusal> {
         let (mut state, rules) = (self.state.lock(), rules(config));
-        let core =
-            state.serving()?.ok_or_else(|| share_refusal(ottla_share::ShareError::NotHeld))?;
+        let core = state.serving()?.ok_or_else(|| share_refusal(ShareError::NotHeld))?;
         let was_full = !core.has_room(&rules);
-        let revision = core.acknowledge(now, &rules, member, acks).map_err(share_refusal)?;
+        let taken = core.acknowledge(now, &rules, member, acks);
+        self.meters.acknowledged(if taken.is_ok() { acks } else { &[] });
+        let revision = taken.map_err(share_refusal)?;
         if was_full && core.has_room(&rules) {
             state.wake();
         }
         self.work.notify_one();
         Ok(revision)
+    }
+
+    /// Waits until the state is read, or the queue is closed.
+    pub async fn loaded(&self) {
+        let mut changes = self.saved.subscribe();
+        while matches!(self.state.lock().phase, Phase::Loading) && changes.changed().await.is_ok() {
+        }
+    }
+
+    /// The records that were delivered and are not done, and the member that holds the oldest.
+    ///
+    /// # Errors
+    /// The queue is closed.
+    pub fn pending(&self) -> Result<(Vec<Acquired>, Option<Member>), Refusal> {
+        let mut state = self.state.lock();
+        let Some(core) = state.serving()? else { return Ok(Default::default()) };
+        let holder = core.pending().next().and_then(|(_, holder)| holder.cloned());
+        Ok((core.pending().map(|(records, _)| records).collect(), holder))
+    }
+
+    /// Frees or rejects records for an administrator; that counts when the revision is [stored](Self::stored).
+    ///
+    /// # Errors
+    /// They are not in flight, or the queue is closed.
+    pub fn overrule(
+        &self,
+        config: &ShareGroupConfig,
+        offsets: Range<Offset>,
+        rejects: bool,
+    ) -> Result<Revision, Refusal> {
+        let mut state = self.state.lock();
+        let core = state.serving()?.ok_or_else(|| share_refusal(ShareError::NotInFlight))?;
+        self.work.notify_one();
+        core.overrule(&rules(config), offsets, rejects).map_err(share_refusal)
     }
 
     /// Waits until the share coordinator has this revision.
@@ -236,131 +271,24 @@ impl Queue {
         }
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         self.state.lock().serving().ok().flatten().map(change)
     }
 }
 
-struct Task {
-    queues: Arc<Queues>,
-    queue: Arc<Queue>,
-}
-
-impl Task {
-    /// Runs until the queue must be dropped.
-    async fn run(&self) -> Result<Infallible, Refusal> {
-        let (queue, clock) = (&self.queue, self.queues.replicas.node.clock);
-        let epoch = self.load().await?;
-        loop {
-            let rules = rules(&self.queues.config(&queue.key.group));
-            let (unsaved, expiry) = {
-                let mut state = queue.state.lock();
-                let core = state.serving()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
-                core.handle_timeout(clock.now(), &rules);
-                (core.unsaved(), core.poll_timeout())
-            };
-            if let Some((revision, update)) = unsaved {
-                self.call(Ask::Write(Some(epoch), Some(queue.epoch), update)).await?;
-                queue.with(|core| core.saved(revision));
-                queue.saved.send_modify(|saved| saved.0 = revision);
-                self.wake_if_deliverable(&rules);
-            } else if self.queues.drop_if_unused(queue) {
-                return Err(ErrorCode::NotLeaderOrFollower.into());
-            } else if let Some(expiry) = expiry {
-                let _ = timeout(clock.until(expiry), queue.work.notified()).await;
-            } else {
-                queue.work.notified().await;
-            }
-        }
-    }
-
-    fn wake_if_deliverable(&self, rules: &Rules) {
-        let mut state = self.queue.state.lock();
-        let next = state.serving().ok().flatten().and_then(|core| core.wanted(rules, 1));
-        if next.is_some_and(|next| next.start < self.queue.partition.high_watermark()) {
-            state.wake();
-        }
-    }
-
-    async fn load(&self) -> Result<StateEpoch, Refusal> {
-        let queue = &self.queue;
-        let Stored { state_epoch, records, .. } = self.call(Ask::Read(Some(queue.epoch))).await?;
-        let start = match records.start {
-            Some(start) => start,
-            None => {
-                // Stored before the first delivery: a later leader would choose a later end of the log.
-                let start = self.first_offset().await?;
-                let update = Update { start: Some(start), complete: Some(0), batches: Vec::new() };
-                self.call(Ask::Write(Some(state_epoch), Some(queue.epoch), update)).await?;
-                start
-            }
-        };
-        let mut state = queue.state.lock();
-        state.serving()?;
-        state.phase = Phase::Serving(SharePartition::new(start, &records.batches));
-        state.wake();
-        Ok(state_epoch)
-    }
-
-    async fn first_offset(&self) -> Result<Offset, Refusal> {
-        let config = self.queues.config(&self.queue.key.group);
-        let seek = match config.start {
-            ShareStart::Earliest => Seek::Earliest,
-            ShareStart::Latest => Seek::Latest,
-            ShareStart::Ago(age) => {
-                let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                Seek::Timestamp(
-                    self.queues.replicas.node.clock.wall().as_millis().saturating_sub(age).max(0),
-                )
-            }
-        };
-        let find = |seek| {
-            Ok(self.queue.partition.seek(seek, reach(&config), -1)?.and_then(|it| it.offset))
-        };
-        loop {
-            match find(seek)
-                .and_then(|found| found.map_or_else(|| find(Seek::Latest), |at| Ok(Some(at))))
-            {
-                // A new leader does not know the high watermark yet.
-                Err(ErrorCode::OffsetNotAvailable) => self.pause(PAUSE_MAX).await?,
-                found => return Ok(found?.unwrap_or_default()),
-            }
-        }
-    }
-
-    /// Asks the share coordinator until it agrees or refuses for good.
-    async fn call(&self, ask: Ask) -> Result<Stored, Refusal> {
-        let (key, mut pause) = (&self.queue.key, PAUSE_MIN);
-        loop {
-            match self.queues.store.call(key, ask.clone()).await {
-                Ok(stored) => return Ok(stored),
-                Err(refusal) if passes(&refusal) => self.pause(pause).await?,
-                Err(refusal) => {
-                    tracing::debug!(%key, code = %refusal.code, "the share coordinator refuses");
-                    return Err(told_to_members(&refusal));
-                }
-            }
-            pause = PAUSE_MAX.min(pause * 2);
-        }
-    }
-
-    async fn pause(&self, time: std::time::Duration) -> Result<(), Refusal> {
-        sleep(time).await;
-        self.queues.drop_if_unused(&self.queue);
-        self.queue.state.lock().serving().map(drop)
-    }
-}
-
-fn rules(config: &ShareGroupConfig) -> Rules {
+pub(super) fn rules(config: &ShareGroupConfig) -> Rules {
     let mut rules = Rules::default();
     (rules.lock, rules.renews) = (config.lock, config.renews);
     (rules.deliveries_max, rules.in_flight_max) = (config.deliveries_max, config.in_flight_max);
+    rules.dead_letters = config.has_dead_letters;
     rules
 }
 
-fn reach(config: &ShareGroupConfig) -> Reach {
+pub(super) fn reach(config: &ShareGroupConfig) -> Reach {
     if config.read_committed { Reach::LastStable } else { Reach::HighWatermark }
 }
 
 /// Reads of the log for one delivery, which bounds how long the lock is held.
 const ROUNDS_MAX: usize = 8;
+/// Bytes that are read into the page cache for a member that is far behind, unless the log reads more by itself.
+const READ_AHEAD_MAX: usize = 1 << 20;

@@ -7,30 +7,59 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_config::ShareGroupConfig;
+use ottla_links::{BrokerLinks, Forwarder};
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_partitions::{Reach, Refusal, ReplicaManager, Seek};
 use ottla_share::{Group, Member, Revision, ShareKey};
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 
+use super::meters::Meters;
 use super::{Place, Queue, Sessions, ShareStore, own_configs};
 
 /// The partitions that this broker leads, as share groups read them.
 pub struct Queues {
     /// The sessions of their members.
     pub sessions: Mutex<Sessions>,
+    /// What is counted for all of them.
+    pub meters: Meters,
     pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) forwarder: Forwarder,
+    /// Apart from those of the store, so that a slow dead letter topic holds up no acknowledgement.
+    pub(super) letter_links: BrokerLinks,
     pub(super) store: Arc<ShareStore>,
     all: Mutex<HashMap<Group, HashMap<Place, Arc<Queue>>>>,
     /// The settings of groups without their own, and of those with.
     configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
 }
 
+/// One queue, for metrics.
+#[derive(Clone, Debug)]
+pub struct QueueFigures {
+    /// Its group.
+    pub group: Arc<str>,
+    /// Its topic.
+    pub topic: Arc<str>,
+    /// Its partition.
+    pub partition: Arc<str>,
+    /// Records from the oldest that is not done to the last that was delivered.
+    pub in_flight: u64,
+    /// Records that are not done.
+    pub lag: u64,
+}
+
 impl Queues {
-    pub(super) fn new(replicas: &Arc<ReplicaManager>, store: &Arc<ShareStore>) -> Self {
+    pub(super) fn new(
+        replicas: &Arc<ReplicaManager>,
+        store: &Arc<ShareStore>,
+        forwarder: &Forwarder,
+    ) -> Self {
         let usual = replicas.node.config.load().shares.of_group(|_| None);
         Self {
             sessions: Mutex::default(),
+            meters: Meters::new(&replicas.node.metrics),
+            forwarder: forwarder.clone(),
+            letter_links: BrokerLinks::new(replicas.node.clone(), "dead-letters"),
             replicas: replicas.clone(),
             store: store.clone(),
             all: Mutex::default(),
@@ -51,7 +80,10 @@ impl Queues {
 
     pub(super) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
         let shares = &self.replicas.node.config.load().shares;
-        let own = own_configs(image, shares).map(|(group, own)| (group.into(), own));
+        let own = own_configs(image, shares).map(|(group, mut own)| {
+            own.has_dead_letters &= 2 <= image.feature("share.version");
+            (group.into(), own)
+        });
         self.configs.store(Arc::new((shares.of_group(|_| None), own.collect())));
         if !Self::are_enabled(image) {
             return self.close();
@@ -77,6 +109,22 @@ impl Queues {
         self.list()
             .iter()
             .for_each(|queue| self.drop_queue(queue, ErrorCode::NotLeaderOrFollower.into()));
+    }
+
+    /// The queues that are loaded.
+    pub fn figures(&self) -> Vec<QueueFigures> {
+        let figures = |queue: Arc<Queue>| {
+            let end = queue.partition.high_watermark();
+            let (in_flight, lag) = queue.with(|core| (core.in_flight(), core.lag(end)))?;
+            Some(QueueFigures {
+                group: Arc::from(&*queue.key.group),
+                topic: Arc::from(queue.partition.topic().as_str()),
+                partition: Arc::from(queue.key.partition.to_string()),
+                in_flight: in_flight.end.since(in_flight.start),
+                lag,
+            })
+        };
+        self.list().into_iter().filter_map(figures).collect()
     }
 
     fn list(&self) -> Vec<Arc<Queue>> {

@@ -70,12 +70,7 @@ pub(super) async fn call(
             };
         }
         Ask::Write(state_epoch, leader, update) => {
-            let data = written(
-                partition,
-                epoch(state_epoch),
-                LeaderEpoch::option_to_wire(leader),
-                &update,
-            );
+            let data = written(partition, epoch(state_epoch), leader, &update);
             exchange!(WriteShareGroupStateRequest, write::WriteStateData, data);
         }
         Ask::Delete => {
@@ -92,7 +87,7 @@ pub(super) async fn call(
 fn written(
     partition: i32,
     state_epoch: i32,
-    leader_epoch: i32,
+    leader: Option<LeaderEpoch>,
     update: &Update,
 ) -> write::PartitionData {
     let (start_offset, delivery_complete_count) = update.to_wire();
@@ -106,7 +101,7 @@ fn written(
     write::PartitionData {
         partition,
         state_epoch,
-        leader_epoch,
+        leader_epoch: LeaderEpoch::option_to_wire(leader),
         start_offset,
         delivery_complete_count,
         state_batches,

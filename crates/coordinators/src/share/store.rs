@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::ShareConfig;
+use ottla_coordinator::{Machine, Phase};
 use ottla_group::PartitionSet;
 use ottla_links::BrokerLinks;
 use ottla_metadata::ImageDelta;
@@ -70,6 +71,13 @@ impl ShareStore {
             links: BrokerLinks::new(node.clone(), "shares"),
             shards: Coordinator::start(node.clock, Shares(node.config.load().shares.clone())),
         }
+    }
+
+    /// How many coordinators here are loading, active, and failed.
+    pub fn phases(&self) -> [usize; 3] {
+        let all = Vec::from_iter(self.shards.shards().iter().map(|it| it.look(Machine::phase)));
+        [Phase::Loading, Phase::Active, Phase::Closed]
+            .map(|phase| all.iter().filter(|it| **it == phase).count())
     }
 
     pub(super) fn apply(&self, delta: &ImageDelta) {

@@ -21,7 +21,7 @@ impl GroupShard {
     pub(super) fn describe(&self, id: GroupId) -> DescribedGroup {
         match self.groups.shown(&id) {
             Some(Group::Classic(group)) => describe_classic(id, group),
-            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => {
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => {
                 let message = format!("Group {id} is not a classic group.");
                 not_described(id, message)
             }
@@ -71,8 +71,8 @@ impl GroupShard {
             None => Err(GroupError::GroupIdNotFound),
             Some(Group::Consumer(group)) if group.is_empty() => Ok(()),
             Some(Group::Share(group)) if group.is_empty() && !group.has_state() => Ok(()),
-            Some(Group::Foreign(group)) if group.is_empty() => Ok(()),
-            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => {
+            Some(Group::Streams(group)) if group.is_empty() => Ok(()),
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => {
                 Err(GroupError::NonEmptyGroup)
             }
             Some(Group::Classic(group)) => match group.state() {
@@ -136,30 +136,13 @@ fn not_described(group: GroupId, message: String) -> DescribedGroup {
 }
 
 fn listed(id: &GroupId, group: &Group) -> ListedGroup {
-    match group {
-        Group::Classic(group) => ListedGroup {
-            group: id.clone(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            state: group.state().name(),
-            kind: GroupKind::Classic,
-        },
-        Group::Consumer(group) => ListedGroup {
-            group: id.clone(),
-            protocol_type: ProtocolType::from(crate::subscription::CONSUMER),
-            state: group.state(),
-            kind: GroupKind::Consumer,
-        },
-        Group::Share(group) => ListedGroup {
-            group: id.clone(),
-            protocol_type: ProtocolType::from("share"),
-            state: group.state(),
-            kind: GroupKind::Share,
-        },
-        Group::Foreign(group) => ListedGroup {
-            group: id.clone(),
-            protocol_type: group.protocol_type(),
-            state: group.state(),
-            kind: group.kind,
-        },
-    }
+    let (kind, protocol_type) = match group {
+        Group::Classic(group) => {
+            (GroupKind::Classic, group.protocol_type.clone().unwrap_or_default())
+        }
+        Group::Consumer(_) => (GroupKind::Consumer, crate::subscription::CONSUMER.into()),
+        Group::Share(_) => (GroupKind::Share, "share".into()),
+        Group::Streams(_) => (GroupKind::Streams, "streams".into()),
+    };
+    ListedGroup { group: id.clone(), protocol_type, state: group.state(), kind }
 }

@@ -198,7 +198,7 @@ impl GroupShard {
                     watch(fx, now, group, &member);
                 }
             }
-            Some(Group::Share(_) | Group::Foreign(_)) | None => {}
+            Some(Group::Share(_) | Group::Streams(_)) | None => {}
         }
     }
 }

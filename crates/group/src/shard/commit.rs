@@ -77,7 +77,7 @@ impl GroupShard {
         match op {
             // A consumer group has only one view; responses about it wait for its uncommitted
             // records.
-            Op::Consumer { .. } | Op::Share { .. } => {}
+            Op::Consumer { .. } | Op::Share { .. } | Op::Streams { .. } => {}
             Op::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);
             }
@@ -96,6 +96,7 @@ impl GroupShard {
         match op {
             Op::Consumer { group, undo } => self.undo_consumer(now, &group, undo),
             Op::Share { group, undo } => self.undo_share(now, &group, *undo),
+            Op::Streams { group, undo } => self.undo_streams(now, &group, *undo),
             Op::Offset { group, topic, partition } => self.offsets.undo(&group, &topic, partition),
             Op::Held { producer, key, before } => self.offsets.undo_hold(producer, key, before),
             // It takes effect only when it is committed, so there is nothing to undo.
@@ -108,7 +109,7 @@ impl GroupShard {
                     }
                     Group::Consumer(group) => group.members().map(|(id, _)| id.clone()).collect(),
                     Group::Share(group) => group.members.into_keys().collect(),
-                    Group::Foreign(_) => Vec::new(),
+                    Group::Streams(group) => group.members.into_keys().collect(),
                 };
                 self.forget_timers(&id, watched);
             }

@@ -120,7 +120,7 @@ impl GroupShard {
                 let converted = convert(group, &self.fx.config, &*self.topics.now)?;
                 (converted.rehearsed(id), Some(converted))
             }
-            Some(Group::Classic(_) | Group::Share(_) | Group::Foreign(_)) => {
+            Some(Group::Classic(_) | Group::Share(_) | Group::Streams(_)) => {
                 return Err(not_found(format!("Group {id} is not a consumer group.")));
             }
         };
@@ -190,14 +190,17 @@ impl GroupShard {
     /// Notes in the history whether a rebalance has begun since the epoch `before`, or has
     /// completed.
     pub(super) fn note_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
-        let Some(Group::Consumer(group)) = self.groups.get(id) else { return };
+        let (epoch, members, group) = match self.groups.get(id) {
+            Some(all @ Group::Consumer(group)) => (group.epoch, group.members().len(), all),
+            Some(all @ Group::Streams(group)) => (group.epoch(), group.members.len(), all),
+            Some(Group::Classic(_) | Group::Share(_)) | None => return,
+        };
         let history = &mut self.fx.history;
-        if group.epoch != before {
+        if epoch != before {
             history.rebalancing(now, id);
         }
         if history.is_rebalancing(id) && matches!(group.state(), "Stable" | "Empty") {
-            let epoch = u32::try_from(group.epoch.0).unwrap_or_default();
-            history.rebalanced(now, id, epoch, group.members().len());
+            history.rebalanced(now, id, u32::try_from(epoch.0).unwrap_or_default(), members);
         }
     }
 
@@ -260,7 +263,7 @@ impl GroupShard {
             Some(Group::Classic(group)) if group.is_simple() && live => {}
             None if live => {}
             Some(Group::Classic(_)) | None => return,
-            Some(Group::Share(_) | Group::Foreign(_)) => {
+            Some(Group::Share(_) | Group::Streams(_)) => {
                 self.fx.counters.skipped_records += 1;
                 return;
             }

@@ -13,9 +13,13 @@ use ottla_types::{PartitionIndex, TopicId, Uuid};
 impl GroupShard {
     pub(super) fn fetch_offsets(&mut self, request: OffsetFetch, token: Token) {
         let view = if request.require_stable { View::Newest } else { View::Committed };
-        if let Some(Group::Consumer(group)) = self.groups.get(&request.group)
-            && let Err(error) = group.check_fetch(request.member.as_ref(), request.member_epoch)
-        {
+        let (member, epoch) = (request.member.as_ref(), request.member_epoch);
+        let checked = match self.groups.get(&request.group) {
+            Some(Group::Consumer(group)) => group.check_fetch(member, epoch),
+            Some(Group::Streams(group)) => group.check_fetch(member, epoch),
+            Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
+        };
+        if let Err(error) = checked {
             self.fx.reply(token, Response::OffsetFetch(Err(error)));
             return;
         }
@@ -45,7 +49,7 @@ impl GroupShard {
         match group {
             None => false,
             Some(Group::Classic(group)) => !matches!(group.state(), State::Dead),
-            Some(Group::Consumer(_) | Group::Share(_) | Group::Foreign(_)) => true,
+            Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => true,
         }
     }
 

@@ -5,7 +5,6 @@ use ottla_types::{Offset, ProducerId};
 
 use super::{GroupShard, Phase};
 use crate::classic::ClassicGroup;
-use crate::foreign::{ForeignGroup, ForeignRecord};
 use crate::names::{GroupId, Now};
 use crate::records::{self, Replayed};
 use crate::registry::Group;
@@ -56,12 +55,11 @@ impl GroupShard {
                 }
             }
             Replayed::Consumer { group, change } => self.apply_consumer(&group, change),
-            Replayed::Share { group, change } => self.apply_share(&group, change),
-            Replayed::Foreign { group, record: id } => {
-                self.fx.counters.skipped_records += 1;
-                if let Some(key) = &record.key {
-                    self.apply_foreign(group, id, key, record.value.is_some());
-                }
+            Replayed::Share { group, change } => {
+                self.apply_share(&group, change, record.value.is_none())
+            }
+            Replayed::Streams { group, change } => {
+                self.apply_streams(&group, change, record.value.is_none())
             }
         }
     }
@@ -72,33 +70,6 @@ impl GroupShard {
         if self.groups.get(id).is_none() {
             let group = ClassicGroup::loaded(id.clone(), None);
             self.groups.replay_set(id.clone(), Group::Classic(Box::new(group)));
-        }
-    }
-
-    fn apply_foreign(&mut self, id: GroupId, record: ForeignRecord, key: &Bytes, live: bool) {
-        let same = match self.groups.get_mut(&id) {
-            Some(Group::Foreign(group)) if group.kind == record.kind => Some(group),
-            // In a compacted log, offsets may come before the group.
-            Some(Group::Classic(group)) if !group.is_simple() => return,
-            Some(Group::Consumer(_) | Group::Share(_)) => return,
-            _ if !live => return,
-            _ => None,
-        };
-        match same {
-            Some(group) => {
-                group.replay(record, key, live);
-                if group.is_gone() {
-                    self.groups.replay_remove(&id);
-                    if self.offsets.newest_of(&id).is_some() {
-                        self.ensure_group(&id);
-                    }
-                }
-            }
-            None => {
-                let mut group = ForeignGroup::new(record.kind);
-                group.replay(record, key, live);
-                self.groups.replay_set(id, Group::Foreign(group));
-            }
         }
     }
 
@@ -133,6 +104,7 @@ impl GroupShard {
         }
         self.consumers_loaded(now);
         self.shares_loaded(now);
+        self.streams_loaded(now);
         self.schedule_retention(now);
         let deleted = std::mem::take(&mut self.deleted);
         self.topics_deleted(&deleted);

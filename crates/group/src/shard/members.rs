@@ -45,11 +45,11 @@ impl GroupShard {
             Some(Group::Share(_)) => {
                 return Err((MemberId::default(), GroupError::InconsistentGroupProtocol));
             }
-            Some(Group::Foreign(group)) if !group.is_empty() => {
+            Some(Group::Streams(group)) if !group.is_empty() => {
                 return Err((MemberId::default(), GroupError::InconsistentGroupProtocol));
             }
             _ if !member.is_empty() => return Err((member, GroupError::UnknownMemberId)),
-            Some(Group::Consumer(_) | Group::Foreign(_)) | None => {}
+            Some(Group::Consumer(_) | Group::Streams(_)) | None => {}
         }
         self.join_new_group(now, request, token)
     }
@@ -108,10 +108,8 @@ impl GroupShard {
                 records.extend(group.tombstones());
                 Vec::new()
             }
-            Some(Group::Foreign(group)) => {
-                let tombstone =
-                    |key: &bytes::Bytes| crate::api::Record { key: key.clone(), value: None };
-                records.extend(group.keys().map(tombstone));
+            Some(Group::Streams(group)) => {
+                records.extend(group.tombstones());
                 Vec::new()
             }
         };
@@ -142,7 +140,7 @@ impl GroupShard {
         match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.sync(&mut self.fx, request, token),
             Some(Group::Consumer(_)) => self.sync_consumer(now, &request, token),
-            Some(Group::Share(_) | Group::Foreign(_)) | None => {
+            Some(Group::Share(_) | Group::Streams(_)) | None => {
                 self.fx.refuse_sync(token, GroupError::UnknownMemberId)
             }
         }

@@ -133,13 +133,14 @@ impl GroupShard {
             None => Err(GroupError::IllegalGeneration),
             // Transactional clients may leave out member and epoch (before KIP-447 they had no
             // fields for them).
-            Some(Group::Consumer(_)) if transactional && unmanaged => Ok(false),
+            Some(Group::Consumer(_) | Group::Streams(_)) if transactional && unmanaged => Ok(false),
             Some(Group::Consumer(group)) => {
                 group.check_commit(request, transactional).map(|()| false)
             }
             Some(Group::Share(_)) => Err(GroupError::GroupIdNotFound),
-            Some(Group::Foreign(group)) if group.is_empty() && generation.is_none() => Ok(false),
-            Some(Group::Foreign(_)) => Err(GroupError::UnknownMemberId),
+            Some(Group::Streams(group)) => {
+                group.check_commit(request, transactional).map(|()| false)
+            }
             Some(Group::Classic(group)) => {
                 match group.state() {
                     State::Dead => return Err(GroupError::CoordinatorNotAvailable),
@@ -199,7 +200,7 @@ impl GroupShard {
         match self.groups.get(id) {
             None => Err(GroupError::GroupIdNotFound),
             Some(Group::Share(_)) => Err(GroupError::GroupIdNotFound),
-            Some(Group::Consumer(_) | Group::Foreign(_)) => Ok(()),
+            Some(Group::Consumer(_) | Group::Streams(_)) => Ok(()),
             Some(Group::Classic(group)) => match group.state() {
                 State::Dead => Err(GroupError::GroupIdNotFound),
                 State::Empty => Ok(()),
@@ -214,9 +215,8 @@ impl GroupShard {
             None => false,
             Some(Group::Classic(group)) => group.is_subscribed_to(topic),
             Some(Group::Consumer(group)) => group.is_subscribed_to(topic),
-            // The subscriptions of its members cannot be read, so their offsets are not deleted.
             Some(Group::Share(_)) => false,
-            Some(Group::Foreign(group)) => !group.is_empty(),
+            Some(Group::Streams(group)) => group.is_subscribed_to(topic),
         }
     }
 

@@ -61,7 +61,7 @@ impl GroupShard {
             Group::Consumer(group) => group.is_empty(),
             // A queue keeps its place for as long as it is not deleted.
             Group::Share(_) => false,
-            Group::Foreign(group) => group.is_empty(),
+            Group::Streams(group) => group.is_empty(),
         };
         let (mut records, mut ops) = (Vec::new(), Vec::new());
         for (topic, partition) in expired {
@@ -92,9 +92,7 @@ impl GroupShard {
 fn began(group: &Group) -> Option<Began> {
     let group: &ClassicGroup = match group {
         Group::Classic(group) => group,
-        Group::Consumer(_) | Group::Share(_) => return Some(Began::AtCommit),
-        // Its subscriptions cannot be read, so offsets expire only if it has no members.
-        Group::Foreign(group) => return group.is_empty().then_some(Began::AtCommit),
+        Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => return Some(Began::AtCommit),
     };
     if group.protocol_type.is_none() {
         return Some(Began::AtCommit);
@@ -114,6 +112,6 @@ fn is_subscribed(group: &Group, topic: &str) -> bool {
         Group::Classic(group) => group.is_subscribed_to(topic),
         Group::Consumer(group) => group.is_subscribed_to(topic),
         Group::Share(_) => false,
-        Group::Foreign(group) => !group.is_empty(),
+        Group::Streams(group) => group.is_subscribed_to(topic),
     }
 }

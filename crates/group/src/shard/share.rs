@@ -123,18 +123,18 @@ impl GroupShard {
     }
 
     /// Applies a record from the log.
-    pub(super) fn apply_share(&mut self, id: &GroupId, change: Change) {
+    pub(super) fn apply_share(&mut self, id: &GroupId, change: Change, is_tombstone: bool) {
         match self.groups.get_mut(id) {
             Some(Group::Share(_)) if change == Change::Metadata(None) => {
                 self.groups.replay_remove(id)
             }
             Some(Group::Share(group)) => drop(group.apply(change)),
-            _ if change.is_tombstone() => {}
+            _ if is_tombstone => {}
             // In a compacted log, offsets of an earlier group with this id may still be there.
             Some(Group::Classic(group)) if !group.is_simple() => {
                 self.fx.counters.skipped_records += 1
             }
-            Some(Group::Consumer(_) | Group::Foreign(_)) => self.fx.counters.skipped_records += 1,
+            Some(Group::Consumer(_) | Group::Streams(_)) => self.fx.counters.skipped_records += 1,
             Some(Group::Classic(_)) | None => {
                 let mut group = ShareGroup::new(id.clone());
                 group.apply(change);

@@ -76,6 +76,7 @@ impl Edit<'_> {
             let hash = topics.group_hash(names.iter());
             if subscribes || hash != self.group.hash() || self.group.has_unassigned(topics, &names)
             {
+                fx.share_rebalances += 1;
                 self.bump(hash);
             }
             self.assign(topics, now, &names, times.assignment_interval);
@@ -100,6 +101,7 @@ impl Edit<'_> {
         self.set(Change::Current(member.clone(), None));
         self.set(Change::Target(member.clone(), None));
         self.set(Change::Member(member.clone(), None));
+        fx.share_rebalances += 1;
         self.bump(topics.group_hash(self.group.subscribed().iter()));
         fx.end_session(&self.group.id, member);
     }

@@ -1,13 +1,12 @@
 //! Kafka's six records of a share group.
 
 use bytes::Bytes;
-use ottla_codec::{DecodeError, Message, Reader};
+use ottla_codec::{DecodeError, Reader};
 
 use super::Change;
 use crate::api::Record;
-use crate::generated::{ShareGroupMemberMetadataKey, ShareGroupMetadataKey};
 use crate::names::{GroupId, MemberId};
-use crate::records::{read_versioned, text, versioned};
+use crate::records::{key_of, read_owned, value_of};
 
 pub(crate) const MEMBER: i16 = 10;
 const METADATA: i16 = 11;
@@ -17,26 +16,15 @@ const CURRENT: i16 = 14;
 pub(crate) const PARTITIONS: i16 = 15;
 
 pub(super) fn write(group: &GroupId, change: &Change) -> Record {
-    fn value(value: Option<&impl Message>) -> Option<Bytes> {
-        value.map(|value| versioned(0, value))
-    }
     let (id, member, value) = match change {
-        Change::Metadata(new) => (METADATA, None, value(new.as_ref())),
-        Change::TargetEpoch(new) => (TARGET_EPOCH, None, value(new.as_ref())),
-        Change::Partitions(new) => (PARTITIONS, None, value(new.as_ref())),
-        Change::Member(member, new) => (MEMBER, Some(member), value(new.as_ref())),
-        Change::Target(member, new) => (TARGET, Some(member), value(new.as_ref())),
-        Change::Current(member, new) => (CURRENT, Some(member), value(new.as_ref())),
+        Change::Metadata(new) => (METADATA, None, new.as_ref().map(value_of)),
+        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(value_of)),
+        Change::Partitions(new) => (PARTITIONS, None, new.as_ref().map(value_of)),
+        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(value_of)),
+        Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(value_of)),
+        Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(value_of)),
     };
-    // The keys have only two sets of fields.
-    let group_id = text(group);
-    let key = match member {
-        Some(member) => {
-            versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id: text(member) })
-        }
-        None => versioned(id, &ShareGroupMetadataKey { group_id }),
-    };
-    Record { key, value }
+    Record { key: key_of(id, group, member), value }
 }
 
 /// Reads a record whose id is from [`MEMBER`] to [`PARTITIONS`]; `key` is after the id.
@@ -45,33 +33,15 @@ pub(crate) fn read(
     key: &mut Reader,
     value: Option<&Bytes>,
 ) -> Result<(GroupId, Change), DecodeError> {
-    // Copied, so that the value's texts do not keep all that was read with it.
-    fn own<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, DecodeError> {
-        value.map(|value| read_versioned(&Bytes::copy_from_slice(value))).transpose()
-    }
     let group = GroupId::from(&*key.string("group")?);
     let mut member = || key.string("member").map(|member| MemberId::from(&*member));
     let change = match id {
-        METADATA => Change::Metadata(own(value)?),
-        TARGET_EPOCH => Change::TargetEpoch(own(value)?),
-        MEMBER => Change::Member(member()?, own(value)?),
-        TARGET => Change::Target(member()?, own(value)?),
-        CURRENT => Change::Current(member()?, own(value)?),
-        _ => Change::Partitions(own(value)?),
+        METADATA => Change::Metadata(read_owned(value)?),
+        TARGET_EPOCH => Change::TargetEpoch(read_owned(value)?),
+        MEMBER => Change::Member(member()?, read_owned(value)?),
+        TARGET => Change::Target(member()?, read_owned(value)?),
+        CURRENT => Change::Current(member()?, read_owned(value)?),
+        _ => Change::Partitions(read_owned(value)?),
     };
     Ok((group, change))
-}
-
-impl Change {
-    pub(crate) fn is_tombstone(&self) -> bool {
-        matches!(
-            self,
-            Self::Metadata(None)
-                | Self::TargetEpoch(None)
-                | Self::Partitions(None)
-                | Self::Member(_, None)
-                | Self::Target(_, None)
-                | Self::Current(_, None)
-        )
-    }
 }

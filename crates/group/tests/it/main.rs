@@ -10,6 +10,7 @@
 
 mod churn;
 mod consumer;
+mod driven;
 mod golden;
 mod migration;
 mod model;
@@ -17,6 +18,7 @@ mod parse;
 mod script;
 mod share;
 mod show;
+mod streams;
 mod transactions;
 
 macro_rules! scripts {

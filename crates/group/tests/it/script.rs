@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_group::Topics as _;
+use ottla_group::generated::{StreamsGroupMemberMetadataValue, StreamsGroupMetadataValue};
 use ottla_group::{
     AppendFailure, CommittedOffset, DeletedTopic, Epoch, GroupConfig, GroupEvent, GroupId,
     GroupShard, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, LoggedRecord,
@@ -204,17 +205,25 @@ impl World {
         self.shard.set_config(config.clone());
     }
 
-    /// `replay KEY-HEX VALUE-HEX|-`, or a record of another protocol by its id.
+    /// `replay KEY-HEX VALUE-HEX|-`, or `replay streams ID GROUP [MEMBER]` for a streams group (17) or its member (19).
     fn replay(&mut self, line: &Line) {
         let (key, value) = match line.word(0) {
-            "foreign" => {
+            "streams" => {
                 let mut key = BytesMut::new();
                 key.put_i16(line.word(1).parse().expect("a record id"));
                 let group = line.word(2);
                 key.put_i16(i16::try_from(group.len()).expect("short"));
                 key.put_slice(group.as_bytes());
-                key.put_slice(line.word(3).as_bytes());
-                (key.freeze(), line.get("gone").is_none().then(|| Bytes::from_static(b"\0\0")))
+                let member = line.word(3);
+                if !member.is_empty() {
+                    key.put_i16(i16::try_from(member.len()).expect("short"));
+                    key.put_slice(member.as_bytes());
+                }
+                let value = match line.word(1) {
+                    "17" => ottla_codec::encode_led(0, &StreamsGroupMetadataValue::default(), 0),
+                    _ => ottla_codec::encode_led(0, &StreamsGroupMemberMetadataValue::default(), 0),
+                };
+                (key.freeze(), value.ok().filter(|_| line.get("gone").is_none()))
             }
             key => (hex(key), (line.word(1) != "-").then(|| hex(line.word(1)))),
         };

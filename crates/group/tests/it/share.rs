@@ -1,85 +1,25 @@
 //! Share groups: members and epochs, the work for share coordinators, failed appends, and replay.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_group::{
-    AppendFailure, Epoch, GroupConfig, GroupError, GroupShard, LoggedRecord, Now, Output, Request,
-    Response, ShareHeartbeat, ShareRequest, ShareResponse, StateWork, Token, Topic, TopicInfo,
-    Topics,
+    Epoch, GroupConfig, GroupError, Request, Response, ShareHeartbeat, ShareRequest, ShareResponse,
+    StateWork,
 };
-use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 
-const ID: TopicId = TopicId(Uuid::from_parts(1, 1));
+use crate::driven::{Driven, id_of};
 
-/// The topic `t`, with so many partitions.
-#[derive(Debug)]
-struct OneTopic(u32);
-
-impl Topics for OneTopic {
-    fn version(&self) -> u64 {
-        self.0.into()
-    }
-    fn find(&self, name: &str) -> Option<TopicInfo> {
-        (name == "t").then_some(TopicInfo { id: ID, partitions: self.0 })
-    }
-    fn name_of(&self, id: TopicId) -> Option<Topic> {
-        (id == ID).then(|| "t".into())
-    }
-    fn racks(&self, _: TopicId, _: PartitionIndex) -> Vec<String> {
-        Vec::new()
-    }
-    fn names(&self) -> Vec<Topic> {
-        vec!["t".into()]
-    }
+fn coordinator() -> Driven {
+    let mut config = GroupConfig::default();
+    (config.share.assignment_interval, config.share_group_size_max) = (Duration::ZERO, 2);
+    Driven::new(config)
 }
 
-struct Coordinator {
-    shard: GroupShard,
-    log: Vec<LoggedRecord>,
-    now: Now,
-    fails: bool,
-}
-
-impl Coordinator {
-    fn load(log: Vec<LoggedRecord>) -> Self {
-        let mut config = GroupConfig::default();
-        (config.share.assignment_interval, config.share_group_size_max) = (Duration::ZERO, 2);
-        let (mut shard, now) =
-            (GroupShard::new(config), Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1) });
-        shard.topics_changed(Arc::new(OneTopic(2)), &[], false);
-        log.iter().for_each(|record| shard.replay(record));
-        shard.loaded(now, Offset(log.len() as u64));
-        Self { shard, log, now, fails: false }
-    }
-
-    fn run(&mut self) -> Option<Response> {
-        let mut answer = None;
-        while let Some(output) = self.shard.poll_output() {
-            match output {
-                Output::Reply { response, .. } => answer = Some(response),
-                Output::Append { id, .. } if self.fails => {
-                    self.shard.append_failed(self.now, id, AppendFailure::Unavailable)
-                }
-                Output::Append { id, records, .. } => {
-                    let logged = |it: ottla_group::Record| LoggedRecord {
-                        offset: Offset::ZERO,
-                        transaction_of: None,
-                        key: Some(it.key),
-                        value: it.value,
-                    };
-                    self.log.extend(records.into_iter().map(logged));
-                    self.shard.appended(self.now, id, Offset(self.log.len() as u64));
-                    self.shard.high_watermark(self.now, Offset(self.log.len() as u64));
-                }
-            }
-        }
-        answer
-    }
-
+impl Driven {
     fn ask(&mut self, request: ShareRequest) -> Result<ShareResponse, GroupError> {
-        self.shard.handle(self.now, Request::Share("g".into(), request), Token(1));
-        let Some(Response::Share(result)) = self.run() else { panic!("no answer") };
+        let Response::Share(result) = self.handle(Request::Share("g".into(), request)) else {
+            panic!("no answer")
+        };
         result.map_err(|refused| refused.error)
     }
 
@@ -106,16 +46,18 @@ impl Coordinator {
         ))
     }
 
-    fn delete(&mut self) -> Option<Result<(), GroupError>> {
-        self.shard.handle(self.now, Request::DeleteGroups(vec!["g".into()]), Token(1));
-        let Some(Response::DeleteGroups(mut all)) = self.run() else { return None };
+    pub(crate) fn delete(&mut self) -> Option<Result<(), GroupError>> {
+        let Response::DeleteGroups(mut all) = self.handle(Request::DeleteGroups(vec!["g".into()]))
+        else {
+            return None;
+        };
         all.pop().map(|it| it.1)
     }
 }
 
 #[test]
 fn members_get_the_partitions_that_have_state() {
-    let mut it = Coordinator::load(Vec::new());
+    let mut it = coordinator();
     assert_eq!(it.beat("a", 1), Err(GroupError::GroupIdNotFound));
     assert_eq!(it.beat("a", 0), Ok((2, vec![])));
     assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])));
@@ -126,14 +68,14 @@ fn members_get_the_partitions_that_have_state() {
     assert_eq!(it.beat("c", 0), Err(GroupError::GroupMaxSizeReached));
     let records = it.log.len();
     assert_eq!((it.beat("a", 4), it.log.len()), (Ok((4, vec![0])), records));
-    it.shard.topics_changed(Arc::new(OneTopic(3)), &["t".into()], false);
+    it.set_topic("t", 3);
     assert_eq!(it.beat("a", 4), Ok((5, vec![0])));
     assert_eq!(it.beat("a", 5), Ok((6, vec![0, 2])));
 }
 
 #[test]
 fn the_group_is_what_its_records_say_until_it_is_deleted() {
-    let mut it = Coordinator::load(Vec::new());
+    let mut it = coordinator();
     for (member, epoch) in [("a", 0), ("a", 2), ("b", 0), ("b", -1), ("b", 0)] {
         let before = it.ask(ShareRequest::Describe);
         it.fails = true;
@@ -141,25 +83,36 @@ fn the_group_is_what_its_records_say_until_it_is_deleted() {
         assert_eq!(it.ask(ShareRequest::Describe), before);
         it.fails = false;
         it.beat(member, epoch).expect("a heartbeat");
-        assert_eq!(
-            Coordinator::load(it.log.clone()).ask(ShareRequest::Describe),
-            it.ask(ShareRequest::Describe)
-        );
+        assert_eq!(it.successor().ask(ShareRequest::Describe), it.ask(ShareRequest::Describe));
     }
-    let mut it = Coordinator::load(it.log);
+    let mut it = it.successor();
     assert_eq!(it.ask(ShareRequest::Delete(None)), Err(GroupError::NonEmptyGroup));
-    it.now.mono = MonoTime::from_millis(45_000);
-    it.shard.handle_timeout(it.now);
-    it.run();
+    it.pass(45_000);
     assert_eq!(it.delete(), Some(Err(GroupError::NonEmptyGroup)), "its partitions have state");
     let Ok(ShareResponse::Work(work)) = it.ask(ShareRequest::Delete(None)) else {
         panic!("members are left")
     };
     assert_eq!(work.partitions.values().flatten().count(), 2);
-    it.ask(ShareRequest::Deleted(vec![ID])).expect("the end of the work");
+    it.ask(ShareRequest::Deleted(vec![id_of("t")])).expect("the end of the work");
     assert_eq!(it.delete(), Some(Ok(())));
-    assert_eq!(
-        Coordinator::load(it.log).ask(ShareRequest::Describe),
-        Err(GroupError::GroupIdNotFound)
-    );
+    assert_eq!(it.successor().ask(ShareRequest::Describe), Err(GroupError::GroupIdNotFound));
+}
+
+#[test]
+fn ten_thousand_members_join_and_leave() {
+    let mut config = GroupConfig::default();
+    config.share_group_size_max = 200;
+    let mut it = Driven::new(config);
+    for member in 0..10_200_u32 {
+        if let Some(old) = member.checked_sub(200) {
+            it.beat(&old.to_string(), -1).expect("a member");
+        }
+        if member < 10_000 {
+            it.beat(&member.to_string(), 0).expect("room");
+        }
+        it.pass(20);
+    }
+    let stats = it.successor().shard.stats();
+    assert_eq!((stats.members, stats.share_groups_empty, it.shard.stats().timers), (0, 1, 1));
+    assert!(it.log.len() < 10 * 10_000, "{} records", it.log.len());
 }

@@ -3,7 +3,7 @@
 //! Without `--group` it assigns itself all partitions, while Kafka's tool creates a group with a random name. With
 //! `--include` it reads only the topics that exist at the start.
 
-mod formatter;
+pub(super) mod formatter;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -130,7 +130,7 @@ struct Setup {
 impl Setup {
     fn new(options: &Options) -> ToolResult<Self> {
         let partition: Option<i32> = required(options)?;
-        let properties = properties(options)?;
+        let properties = properties(options, "consumer.config")?;
         let group = group(options, &properties, partition.is_some())?;
         let reset = reset(options, &properties)?;
         if properties.get("group.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("classic")) {
@@ -197,8 +197,9 @@ fn required(options: &Options) -> ToolResult<Option<i32>> {
     Ok(partition)
 }
 
-fn properties(options: &Options) -> ToolResult<Properties> {
-    let pairs = [("consumer-property", "command-property"), ("consumer.config", "command-config")];
+/// `old_file` is the deprecated name of `--command-config`.
+pub(super) fn properties(options: &Options, old_file: &str) -> ToolResult<Properties> {
+    let pairs = [("consumer-property", "command-property"), (old_file, "command-config")];
     if let Some((old, new)) = pairs.iter().find(|(old, new)| options.has(old) && options.has(new)) {
         return Err(EarlyExit::Usage(format!(
             "Options --{old} and --{new} cannot be specified together."
@@ -207,7 +208,7 @@ fn properties(options: &Options) -> ToolResult<Properties> {
     for (old, new) in pairs.iter().filter(|(old, _)| options.has(old)) {
         print_line(&deprecated(old, new));
     }
-    let file = options.one("command-config")?.or(options.one("consumer.config")?);
+    let file = options.one("command-config")?.or(options.one(old_file)?);
     let mut properties = Properties::of_file(file)?;
     properties.extend(&options.all("command-property"));
     properties.extend(&options.all("consumer-property"));
@@ -220,7 +221,7 @@ fn deprecated(old: &str, new: &str) -> String {
     )
 }
 
-fn group(
+pub(super) fn group(
     options: &Options,
     properties: &Properties,
     partition: bool,
@@ -283,7 +284,7 @@ fn begin(options: &Options) -> ToolResult<Begin> {
     }
 }
 
-fn formatter(options: &Options) -> ToolResult<Formatter> {
+pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     let class = options
         .one("formatter")?
         .unwrap_or("org.apache.kafka.tools.consumer.DefaultMessageFormatter");
@@ -476,7 +477,7 @@ fn passes(error: &ClientError) -> bool {
 }
 
 /// Sleeps until the timeout; forever without one.
-async fn passed(deadline: Option<Instant>) {
+pub(super) async fn passed(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
@@ -488,7 +489,7 @@ fn print(setup: &Setup, records: &[ConsumedRecord], count: &mut u64) -> ToolResu
     let mut out = Vec::new();
     for record in records {
         *count += 1;
-        match setup.formatter.write(record, &mut out) {
+        match setup.formatter.write(record, None, &mut out) {
             Err(_) if setup.skip => {}
             Err(exit) => {
                 print_bytes(&out);
@@ -501,9 +502,9 @@ fn print(setup: &Setup, records: &[ConsumedRecord], count: &mut u64) -> ToolResu
 }
 
 /// Time limit of one poll; Ctrl-C interrupts it.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// Time limit of the last commit, as in Kafka's consumer; shorter after the timeout has passed.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
-const CLOSE_MAX_LATE: Duration = Duration::from_secs(5);
+pub(super) const CLOSE_MAX_LATE: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.
 const HINT_AFTER: Duration = Duration::from_secs(1);

@@ -2,8 +2,8 @@
 //!
 //! Like Kafka's tool it exits with 0 after an error of the broker.
 
-mod describe;
-mod reset;
+pub(super) mod describe;
+pub(super) mod reset;
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -69,7 +69,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
-const SCENARIOS: [&str; 8] = [
+pub(super) const SCENARIOS: [&str; 8] = [
     "to-offset",
     "to-datetime",
     "by-duration",
@@ -81,7 +81,7 @@ const SCENARIOS: [&str; 8] = [
 ];
 
 /// Partitions by topic, in order.
-type Partitions = Vec<(String, PartitionIndex)>;
+pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
@@ -113,10 +113,10 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 }
 
-const ILLEGAL: &str = "java.lang.IllegalArgumentException";
+pub(super) const ILLEGAL: &str = "java.lang.IllegalArgumentException";
 
 /// Options that only some actions allow.
-fn available(options: Options) -> Result<Options, String> {
+pub(super) fn available(options: Options) -> Result<Options, String> {
     let of = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -152,17 +152,7 @@ fn combinations(options: &Options) -> Result<(), String> {
         Err(format!("Option [{action}] takes one of these options: [group], [all-groups]"))
     };
     if has("describe") {
-        if no_group {
-            return scope("describe");
-        }
-        if 1 < options.count(&["members", "offsets", "state"]) {
-            return Err("Option [describe] takes at most one of these options: [members], \
-                        [offsets], [state]"
-                .to_owned());
-        }
-        if options.one("state")?.is_some() {
-            return Err("Option [describe] does not take a value for [state]".to_owned());
-        }
+        check_describe(options)?;
     }
     if has("delete") {
         if no_group {
@@ -187,14 +177,31 @@ fn combinations(options: &Options) -> Result<(), String> {
         if no_group {
             return scope("reset-offsets");
         }
-        for scenario in SCENARIOS {
-            let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-            options.exclude(scenario, &others)?;
-        }
+        at_most_one(options, &SCENARIOS)?;
     }
     options.exclude("group", &["all-groups"])?;
     options.exclude("group", &["list"])?;
     options.exclude("topic", &["list", "describe"])
+}
+
+pub(super) fn check_describe(options: &Options) -> Result<(), String> {
+    let complaint = if options.count(&["group", "all-groups"]) == 0 {
+        "takes one of these options: [all-groups], [group]"
+    } else if 1 < options.count(&["members", "offsets", "state"]) {
+        "takes at most one of these options: [members], [offsets], [state]"
+    } else if options.one("state")?.is_some() {
+        "does not take a value for [state]"
+    } else {
+        return Ok(());
+    };
+    Err(format!("Option [describe] {complaint}"))
+}
+
+/// Fails if more than one of these options is given.
+pub(super) fn at_most_one(options: &Options, all: &[&str]) -> Result<(), String> {
+    all.iter().try_for_each(|one| {
+        options.exclude(one, &Vec::from_iter(all.iter().copied().filter(|other| other != one)))
+    })
 }
 
 const NO_ACTION: &str = "WARN: No action will be performed as the --execute option is missing. In \
@@ -202,12 +209,15 @@ const NO_ACTION: &str = "WARN: No action will be performed as the --execute opti
     should add the --dry-run option explicitly if you are scripting this command and want to keep \
     the current default behavior without prompting.";
 
-async fn act(options: &Options) -> ToolResult<()> {
+pub(super) fn connect(options: &Options) -> ToolResult<Admin> {
     let mut properties = Properties::of_file(options.one("command-config")?)?;
     let timeout: Option<i64> = options.number("timeout")?;
     properties.set("default.api.timeout.ms", &timeout.unwrap_or(30_000).max(0).to_string());
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
-    let admin = admin(bootstrap, &properties, "adminclient-1")?;
+    admin(options.one("bootstrap-server")?.unwrap_or_default(), &properties, "adminclient-1")
+}
+
+async fn act(options: &Options) -> ToolResult<()> {
+    let admin = connect(options)?;
     if options.has("list") {
         return list(&admin, options).await;
     }
@@ -218,7 +228,12 @@ async fn act(options: &Options) -> ToolResult<()> {
         return delete(&admin, options).await;
     }
     if options.has("delete-offsets") {
-        return delete_offsets(&admin, options).await;
+        return delete_offsets(
+            &admin,
+            options.one("group")?.unwrap_or_default(),
+            &options.all("topic"),
+        )
+        .await;
     }
     let done = reset::run(&admin, options).await;
     if let Err(EarlyExit::Exception { .. }) = done {
@@ -228,12 +243,12 @@ async fn act(options: &Options) -> ToolResult<()> {
 }
 
 /// An error in the format of this tool.
-fn error(text: &str) {
+pub(super) fn error(text: &str) {
     print_line(&format!("\nError: {text}"));
 }
 
 /// Like [`EarlyExit::of_future`], wrapped in a `RuntimeException`.
-fn of_runtime(failed: ClientError) -> EarlyExit {
+pub(super) fn of_runtime(failed: ClientError) -> EarlyExit {
     match EarlyExit::of_future(failed) {
         EarlyExit::Exception { class, message } => EarlyExit::Exception {
             class: "java.lang.RuntimeException".to_owned(),
@@ -357,11 +372,15 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let group = options.one("group")?.unwrap_or_default();
+/// `arguments` are topics, or `topic:0,1`.
+pub(super) async fn delete_offsets(
+    admin: &Admin,
+    group: &str,
+    arguments: &[&str],
+) -> ToolResult<()> {
     let mut results: BTreeMap<(String, Option<PartitionIndex>), Option<String>> = BTreeMap::new();
     let mut topics: BTreeMap<String, Vec<PartitionIndex>> = BTreeMap::new();
-    for argument in options.all("topic") {
+    for argument in arguments.iter().copied() {
         if argument.contains(':') {
             for (topic, index) in reset::partitions_of(argument)? {
                 topics.entry(topic).or_default().push(index);
@@ -411,7 +430,7 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
         format!("\n{topic:<width$} {partition:<10} {status:<15}")
     };
     if results.values().any(Option::is_some) {
-        hint_missing(admin.client(), options.all("topic")).await;
+        hint_missing(admin.client(), arguments.iter().copied()).await;
     }
     let mut table = row("TOPIC", "PARTITION", "STATUS");
     let mut rows: Vec<_> = results.into_iter().collect();

@@ -342,7 +342,7 @@ fn in_java_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
 }
 
 /// Whether Kafka Streams gives such a name to a topic of this application.
-fn is_internal_of(application: &str, topic: &str) -> bool {
+pub(super) fn is_internal_of(application: &str, topic: &str) -> bool {
     let named = [
         "-changelog",
         "-repartition",

@@ -3,7 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_codec::{Few, Part, RecordData};
+use bytes::Bytes;
+use ottla_codec::{Few, FileRange, Part, RecordData};
 use ottla_log::{ReadBuffers, ReadError};
 use ottla_record::Batches;
 use ottla_types::{ErrorCode, Offset};
@@ -24,6 +25,26 @@ pub struct Stretch {
 }
 
 impl Partition {
+    /// What the disk must read before a reader at this offset can be served from the page cache.
+    pub fn on_disk(&self, offset: Offset, max_bytes: usize) -> Option<FileRange> {
+        let mut state = self.state.lock();
+        let log = leading(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
+        // The read itself meets the error again, and reports it.
+        let far = log.far_range(offset, max_bytes).ok()??;
+        (!ottla_sys::is_resident(&far.file, far.position, far.len)).then_some(far)
+    }
+
+    /// Committed batches from this offset on, in memory: at least one, and otherwise at most `max_bytes`.
+    pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
+        let mut state = self.state.lock();
+        let replica = leading(&mut state.replica, ANY_EPOCH)?;
+        let (upper, log) = (Reach::HighWatermark.end(replica), replica.log_mut());
+        if !(log.log_start_offset()..upper).contains(&from) {
+            return Ok(Bytes::new());
+        }
+        log.read_bytes(from, max_bytes, upper).map_err(|error| self.note_failed_read(&error))
+    }
+
     /// Reads the batches that hold these offsets, as far as the reader may see; at least one, and otherwise at most
     /// `max_bytes`.
     pub fn read_stretch(

@@ -129,8 +129,15 @@ fn every_metric_of_the_table_is_fed() {
     let (_, text) = http_get(&address, "/metrics").unwrap();
     let areas = ottla_metrics::table::ALL.iter();
     let names = areas.flat_map(|area| area.metrics).map(|metric| metric.prometheus_name());
-    // A single node has no leader to fetch from, and without TLS it has no certificate.
-    let absent = ["kafka_server_fetcher", "ottla_certificate"];
+    // A single node has no leader to fetch from, and without TLS it has no certificate. The tests of queues
+    // look at the series of share groups.
+    let absent = [
+        "kafka_server_fetcher",
+        "ottla_certificate",
+        "kafka_server_sharepartitionmetrics",
+        "kafka_server_sharegroupmetrics_deadletter",
+        "ottla_share_group_lag",
+    ];
     let names = names.filter(|name| !absent.iter().any(|absent| name.starts_with(absent)));
     let missing: Vec<_> = names.filter(|name| !text.contains(&format!("# TYPE {name} "))).collect();
     assert!(missing.is_empty(), "nothing shows {missing:#?}");

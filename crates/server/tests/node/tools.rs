@@ -76,7 +76,7 @@ fn a_member_that_is_told_to_end_leaves_its_group_with_its_offsets() -> Result<()
 #[test]
 fn a_script_that_is_not_there_is_told_from_ottlas_own_commands() -> Result<()> {
     let folder = Folder::new("tools")?;
-    let mut command = tool(&folder, "kafka-share-groups")?;
+    let mut command = tool(&folder, "kafka-verifiable-producer")?;
     command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
     let ran = run_bounded(&mut command, "", LIMIT)?;
     ensure!(ran.code == Some(1) && ran.stdout.is_empty(), "{:?}", ran.code);

@@ -122,3 +122,27 @@ fn a_gap_of_any_size_is_passed_at_once() {
     queue.core.pass_over(Offset(0)..Offset(1 << 40));
     assert_eq!(queue.fetch("a", Mode::RecordLimit, 1), "1099511627776..1099511627777x1");
 }
+
+#[test]
+fn an_administrator_frees_a_record_or_sends_it_to_the_dead_letters() {
+    let mut queue = Queue::new();
+    (queue.rules.deliveries_max, queue.rules.dead_letters) = (1, true);
+    queue.fetch("a", Mode::RecordLimit, 3);
+    let mut overrule = |at, rejects| {
+        queue.core.overrule(&queue.rules, Offset(at)..Offset(at + 1), rejects).map(drop)
+    };
+    assert_eq!([overrule(0, true), overrule(1, false)], [Ok(()), Ok(())]);
+    assert_eq!([overrule(0, false), overrule(3, true)], [Err(ShareError::NotInFlight); 2]);
+    assert_eq!(queue.ack("a", &[(1, 2, Ack::Accept)]), Err(ShareError::NotHeld));
+    queue.ack("a", &[(2, 3, Ack::Release)]).unwrap();
+    assert_eq!(queue.core.dead_letters(&queue.rules), [], "nothing is stored yet");
+    queue.save();
+    assert_eq!(queue.fetch("b", Mode::RecordLimit, 1), "1..2x2");
+    let letters = queue.core.dead_letters(&queue.rules);
+    let causes = letters.iter().map(|it| (it.records.offsets.start.0, it.are_rejected));
+    assert_eq!(Vec::from_iter(causes), [(0, true), (2, false)]);
+    assert_eq!(queue.core.lag(Offset(10)), 10);
+    letters.into_iter().for_each(|it| queue.core.archive(it.records.offsets));
+    assert_eq!((queue.core.in_flight().start, queue.core.lag(Offset(10))), (Offset(1), 8));
+    assert_eq!(Vec::from_iter(queue.core.pending().map(|it| it.1)), [Some(&Member::from("b"))]);
+}

@@ -2,7 +2,7 @@
 //!
 //! What must hold: a record whose acknowledgement was confirmed never comes again; no record is with two members of
 //! one leader within its lock; delivery counts never fall; and in the end every record was accepted, rejected, or
-//! delivered as often as it may be.
+//! delivered as often as it may be. With dead letters, every record was accepted or has its letter, and none comes after that.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -68,6 +68,8 @@ struct Seen {
     /// Member, leader and end of the last lock.
     lock: Option<(usize, LeaderEpoch, MonoTime)>,
     is_ended_by_a_member: bool,
+    is_accepted: bool,
+    has_letter: bool,
     is_confirmed: bool,
 }
 
@@ -107,7 +109,7 @@ fn places(offsets: &Range<Offset>) -> Range<usize> {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rules = Rules::default();
-        rules.in_flight_max = 40;
+        (rules.in_flight_max, rules.dead_letters) = (40, seed.is_multiple_of(2));
         let mut world = Self {
             random: Random::new(seed),
             now: Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1) },
@@ -193,7 +195,7 @@ impl World {
         );
         for one in got {
             for seen in &mut self.seen[places(&one.offsets)] {
-                assert!(!seen.is_confirmed, "{one:?} comes again");
+                assert!(!seen.is_confirmed && !seen.has_letter, "{one:?} comes again");
                 assert!(seen.deliveries <= one.deliveries, "{one:?} after {}", seen.deliveries);
                 assert!(one.deliveries <= self.rules.deliveries_max, "{one:?} is too often");
                 assert!(
@@ -235,6 +237,7 @@ impl World {
             // An acknowledgement of a record that is long complete succeeds, whichever member held it.
             let was_held = seen.lock.take_if(|lock| lock.0 == number).is_some();
             seen.is_ended_by_a_member |= was_held && matches!(ack, Ack::Accept | Ack::Reject);
+            seen.is_accepted |= was_held && ack == Ack::Accept;
             if was_held && ack == Ack::Renew {
                 seen.lock = Some((number, self.epoch, self.now.mono.after(self.rules.lock)));
             }
@@ -260,12 +263,26 @@ impl World {
         }
     }
 
+    /// The leader may die before it learns that a letter is written.
+    fn write_letters(&mut self) {
+        let Some(leader) = &mut self.leader else { return };
+        for letters in leader.dead_letters(&self.rules) {
+            self.seen[places(&letters.records.offsets)]
+                .iter_mut()
+                .for_each(|it| it.has_letter = true);
+            if self.random.once_in(2) {
+                leader.archive(letters.records.offsets);
+            }
+        }
+    }
+
     fn step(&mut self, has_faults: bool) {
         let number = self.random.index(self.held.len());
         match self.random.below(if has_faults { 100 } else { 94 }) {
             0..20 => self.fetch(number),
             20..45 => self.acknowledge(number),
-            45..60 => self.send(),
+            45..57 => self.send(),
+            57..60 => self.write_letters(),
             60..76 if !self.network.is_empty() => {
                 let (caller, ask) = self.network.swap_remove(self.random.index(self.network.len()));
                 self.coordinator.handle(self.now, (key(), ask), caller);
@@ -274,7 +291,9 @@ impl World {
             86..94 => {
                 let time = Duration::from_millis(self.random.below(6000));
                 self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.plus(time) };
-                self.leader.iter_mut().for_each(|it| it.handle_timeout(self.now.mono, &self.rules));
+                self.leader
+                    .iter_mut()
+                    .for_each(|it| _ = it.handle_timeout(self.now.mono, &self.rules));
                 self.coordinator.handle_timeout(self.now);
             }
             94 => {
@@ -318,8 +337,10 @@ fn nothing_is_lost_and_nothing_confirmed_comes_again() {
             world.is_done()
         });
         assert!(ends, "the queue stands still");
-        let lost =
-            |it: &Seen| !it.is_ended_by_a_member && it.deliveries < world.rules.deliveries_max;
+        let lost = |it: &Seen| match world.rules.dead_letters {
+            true => !it.is_accepted && !it.has_letter,
+            false => !it.is_ended_by_a_member && it.deliveries < world.rules.deliveries_max,
+        };
         assert_eq!(world.seen.iter().position(lost), None, "a record is lost");
         pruned += world.log.start.0;
     }

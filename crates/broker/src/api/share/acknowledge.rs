@@ -16,7 +16,7 @@ use ottla_share::{Ack, Group, Member, Revision};
 use ottla_types::{ErrorCode, Offset, TopicId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{check_enabled, check_member, millis, refused, told};
+use super::{check_enabled, check_member, millis, oversight, refused, told};
 use crate::parts::{Parts, endpoints_of};
 use crate::request::{Reply, RequestContext};
 
@@ -25,6 +25,9 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Reply<ShareAcknowledgeResponse> {
+    if request.share_session_epoch == oversight::EPOCH {
+        return oversight::overrule(parts, ctx, request);
+    }
     let queues = &parts.coordinators.shares.queues;
     let id = identify(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref()).and_then(
         |id| {
@@ -195,6 +198,8 @@ impl Acks {
                 other => (place, other.map(drop)),
             });
         }
+        let failed = results.iter().filter(|(_, result)| result.is_err()).count();
+        parts.coordinators.shares.queues.meters.failed_acknowledges.mark(failed as u64);
         for release in self.releases {
             let _ = stored(release).await;
         }

@@ -18,7 +18,7 @@ use ottla_types::{ErrorCode, TopicId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::acknowledge::{Acks, identify, new_leader, parse};
-use super::{millis, refused, told};
+use super::{millis, oversight, refused, told};
 use crate::parts::{Parts, endpoints_of};
 use crate::request::{Reply, RequestContext};
 
@@ -30,12 +30,30 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ShareFetchRequest,
 ) -> Reply<ShareFetchResponse> {
+    if request.share_session_epoch == oversight::EPOCH {
+        return oversight::inspect(parts, ctx, request);
+    }
     let patience = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     match Fetch::begin(parts, ctx, &request) {
         Ok((mut fetch, acks)) => {
-            // The order of a connection's requests holds for what is there already.
-            fetch.deliver(!patience.is_zero());
-            Reply::later(fetch.finish(acks, Instant::now() + patience))
+            let (config, deadline) =
+                (parts.coordinators.shares.queues.config(&fetch.id.0), Instant::now() + patience);
+            let on_disk =
+                fetch.queues.iter().filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
+            let on_disk = Vec::from_iter(on_disk);
+            if on_disk.is_empty() {
+                // The order of a connection's requests holds for what is there already.
+                fetch.deliver(!patience.is_zero());
+            }
+            Reply::later(async move {
+                if !on_disk.is_empty() {
+                    fetch.parts.disk_reads.load(on_disk).await;
+                    if fetch.is_open() {
+                        fetch.deliver(!patience.is_zero());
+                    }
+                }
+                fetch.finish(acks, deadline).await
+            })
         }
         // The member would ask again at once.
         Err(refusal) if refusal.code == ErrorCode::ShareSessionLimitReached => {
@@ -45,6 +63,14 @@ pub(crate) fn handle(
             })
         }
         Err(refusal) => Reply::Now(refused!(ShareFetchResponse, refusal)),
+    }
+}
+
+pub(super) fn wire(Acquired { offsets, deliveries }: Acquired) -> AcquiredRecords {
+    AcquiredRecords {
+        first_offset: offsets.start.to_wire(),
+        last_offset: offsets.end.to_wire() - 1,
+        delivery_count: i16::try_from(deliveries).unwrap_or(i16::MAX),
     }
 }
 
@@ -197,26 +223,25 @@ impl Fetch {
 
     fn note(&mut self, place: Place, result: Result<Delivery, Refusal>) {
         self.is_done = true;
+        if result.is_err() {
+            self.parts.coordinators.shares.queues.meters.failed_fetches.mark(1);
+        }
         let answer = self.answers.entry(place).or_default();
         (answer.error_code, answer.error_message) = told(&result);
         let Delivery { records, acquired } = result.unwrap_or_default();
-        let wire = |Acquired { offsets, deliveries }| AcquiredRecords {
-            first_offset: offsets.start.to_wire(),
-            last_offset: offsets.end.to_wire() - 1,
-            delivery_count: i16::try_from(deliveries).unwrap_or(i16::MAX),
-        };
         (answer.records, answer.acquired_records) =
             (records, acquired.into_iter().map(wire).collect());
     }
 
+    /// The session may end while the fetch waits, and would not release what it gets afterwards.
+    fn is_open(&self) -> bool {
+        !self.parts.stopping.load(Ordering::SeqCst)
+            && self.parts.coordinators.shares.queues.sessions.lock().has(&self.id)
+    }
+
     async fn finish(mut self, acks: Acks, deadline: Instant) -> ShareFetchResponse {
         let parts = self.parts.clone();
-        // The session may end meanwhile, and would not release what it gets afterwards.
-        let goes_on = |fetch: &Self| {
-            !fetch.is_done
-                && !parts.stopping.load(Ordering::SeqCst)
-                && parts.coordinators.shares.queues.sessions.lock().has(&fetch.id)
-        };
+        let goes_on = |fetch: &Self| !fetch.is_done && fetch.is_open();
         let mut may_wait = Instant::now() < deadline;
         while may_wait && goes_on(&self) {
             let wait = Wait::new(1);

@@ -244,8 +244,14 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
             Feature::Transaction => "transactions that cannot hang (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
             Feature::EligibleLeaderReplicas => "safe leaders after unclean stops (KIP-966)",
+            // Dead letter queues are turned on by hand, and stay on.
+            Feature::Share
+                if levels.get(feature.name()) == Some(&2) && release == MetadataVersion::LATEST =>
+            {
+                continue;
+            }
             Feature::Share => "share groups",
-            Feature::Streams => "streams groups, on Kafka's brokers only",
+            Feature::Streams => "streams groups",
         };
         all.push(change(feature.name(), feature.default_level(release), effect.to_owned(), false));
     }

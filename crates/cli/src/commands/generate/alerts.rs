@@ -227,6 +227,35 @@ static CLIENTS: &[Alert] = &[
                       removes before they are read are missed.",
     },
     Alert {
+        name: "OttlaQueueFallsBehind",
+        severity: Severity::Warning,
+        wait: "15m",
+        expression: promql(
+            "sum by (job, consumergroup, topic) (%) > 2000 \
+             and sum by (job, consumergroup, topic) (deriv(%[15m])) > 0",
+            &[&SHARE_LAG, &SHARE_LAG],
+        ),
+        summary: "{{ $value }} records of {{ $labels.topic }} wait for share group \
+                  {{ $labels.consumergroup }}, and more and more",
+        description: "Its members are slower than the producers, or one record holds up a partition.",
+    },
+    Alert {
+        name: "OttlaDeadLettersLost",
+        severity: Severity::Warning,
+        wait: "0m",
+        expression: promql("increase(%[15m]) > 0", &[&DEAD_LETTERS_LOST]),
+        summary: "{{ $labels.instance }} has given up records without their dead letters",
+        description: "A group's dead letter topic is missing or refuses them; the node's log says which and why.",
+    },
+    Alert {
+        name: "OttlaStreamsGroupNotReady",
+        severity: Severity::Warning,
+        wait: "10m",
+        expression: promql("%{state='NotReady'} > 0", &[&STREAMS_GROUP_COUNT]),
+        summary: "{{ $value }} streams groups of {{ $labels.instance }} have members and no tasks",
+        description: "A topic of their topology is missing, or has the wrong number of partitions.",
+    },
+    Alert {
         name: "OttlaRequestErrors",
         severity: Severity::Warning,
         wait: "10m",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Cluster, Folder, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{create, three};
 
@@ -37,66 +37,147 @@ fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
 }
 
 /// Starts a process of the application; its state stays in the folder for the next process.
-fn start(cluster: &Cluster, folder: &Folder, name: &str) -> Result<Driver> {
+fn start(cluster: &Cluster, folder: &Folder, name: &str, protocol: &str) -> Result<Driver> {
     let mut driver = Driver::start(cluster.bootstrap())?;
-    let config = json!({
+    let mut config = json!({
         "application.id": "words", "state.dir": folder.path().join(name).display().to_string(),
         "num.stream.threads": "1", "commit.interval.ms": "100", "replication.factor": "3",
-        "auto.offset.reset": "earliest", "consumer.session.timeout.ms": "6000",
-        "consumer.heartbeat.interval.ms": "1000", "request.timeout.ms": "5000",
-        "producer.transaction.timeout.ms": "6000",
+        "auto.offset.reset": "earliest", "request.timeout.ms": "5000",
+        "producer.transaction.timeout.ms": "6000", "group.protocol": protocol,
     });
+    if protocol == "classic" {
+        config["consumer.session.timeout.ms"] = json!("6000");
+        config["consumer.heartbeat.interval.ms"] = json!("1000");
+    }
     driver.call(&json!({"do": "countWords", "from": "lines", "to": "counts", "config": config}))?;
     Ok(driver)
 }
 
-/// Two processes share the work. One is killed and restarted with its state, then the brokers are killed one after
-/// the other, among them every coordinator. Each word is counted from 1 on without a gap or a repetition.
+/// A cluster with the application's topics, and the number of words in its input.
+struct Words {
+    cluster: Cluster,
+    folder: Folder,
+    written: u64,
+}
+
+impl Words {
+    fn new() -> Result<Self> {
+        let cluster = three()?;
+        create(&cluster, "lines", "3")?;
+        create(&cluster, "counts", "1")?;
+        Ok(Self { cluster, folder: Folder::new("streams")?, written: 0 })
+    }
+
+    fn write(&mut self) -> Result<()> {
+        let mut lines = String::new();
+        for line in self.written / 2..self.written / 2 + LINES {
+            writeln!(lines, "word{} word{}", line % WORDS, (line / 2) % WORDS)?;
+        }
+        self.written += 2 * LINES;
+        self.cluster.ottla(&["produce", "lines"], &lines).map(drop)
+    }
+
+    /// Writes more, and waits until all is counted.
+    fn goes_on(&mut self) -> Result<()> {
+        self.write()?;
+        wait_until("all words to be counted", LIMIT, || {
+            let found = counts(&self.cluster).unwrap_or_default();
+            found.values().map(|counts| counts.len() as u64).sum::<u64>() >= self.written
+        })
+    }
+
+    /// Kills the brokers one after the other, among them every coordinator.
+    fn lose_brokers(&mut self) -> Result<()> {
+        for node in self.cluster.ids() {
+            self.write()?;
+            self.cluster.kill9(node)?;
+            self.goes_on()?;
+            self.cluster.start_node(node)?;
+            self.cluster.wait_ready()?;
+        }
+        self.goes_on()
+    }
+
+    /// Each word is counted from 1 on without a gap or a repetition.
+    fn check(self) -> Result<()> {
+        let found = counts(&self.cluster)?;
+        assert_eq!(found.values().map(|counts| counts.len() as u64).sum::<u64>(), self.written);
+        for (word, counts) in found {
+            let expected: Vec<u64> = (1..=counts.len() as u64).collect();
+            ensure!(counts == expected, "{word}: {counts:?}");
+        }
+        self.cluster.stop()
+    }
+
+    /// Waits until so many members have the six tasks, and a standby of each with state if there is room for it.
+    fn settles_with(&self, members: usize) -> Result<()> {
+        let mut last = String::new();
+        let settled = wait_until("a stable group", LIMIT, || {
+            last = self
+                .cluster
+                .ottla(&["group", "describe", "words", "--json"], "")
+                .unwrap_or_default();
+            let group = &serde_json::from_str::<Value>(&last).unwrap_or_default()[0];
+            let all = group["members"].as_array().cloned().unwrap_or_default();
+            let tasks = |role| all.iter().filter_map(|it| it[role].as_array()).flatten().count();
+            group["state"] == "Stable"
+                && (all.len(), tasks("active_tasks"), tasks("standby_tasks"))
+                    == (members, 6, if members == 1 { 0 } else { 3 })
+        });
+        settled.context(last)
+    }
+}
+
+/// Two processes share the work. One is killed and restarted with its state, and then the brokers are.
 #[test]
 fn words_are_counted_exactly_while_the_application_and_brokers_die() -> Result<()> {
     ensure_java!();
-    let cluster = three()?;
-    create(&cluster, "lines", "3")?;
-    create(&cluster, "counts", "1")?;
-    let folder = Folder::new("streams")?;
-    let mut first = start(&cluster, &folder, "first")?;
-    let _second = start(&cluster, &folder, "second")?;
-    let mut written = 0;
-    let mut write = || -> Result<u64> {
-        let mut lines = String::new();
-        for line in written..written + LINES {
-            writeln!(lines, "word{} word{}", line % WORDS, (line / 2) % WORDS)?;
-        }
-        written += LINES;
-        cluster.ottla(&["produce", "lines"], &lines)?;
-        Ok(2 * written)
-    };
-    let wait_for = |words: u64| {
-        wait_until("all words to be counted", LIMIT, || {
-            let found = counts(&cluster).unwrap_or_default();
-            found.values().map(|counts| counts.len() as u64).sum::<u64>() >= words
-        })
-    };
-    wait_for(write()?)?;
-    write()?;
+    let mut words = Words::new()?;
+    let run = |words: &Words, name| start(&words.cluster, &words.folder, name, "classic");
+    let mut first = run(&words, "first")?;
+    let _second = run(&words, "second")?;
+    words.goes_on()?;
+    words.write()?;
     drop(first);
-    first = start(&cluster, &folder, "first")?;
-    wait_for(write()?)?;
-    for node in cluster.ids() {
-        write()?;
-        cluster.kill9(node)?;
-        wait_for(write()?)?;
-        cluster.start_node(node)?;
-        cluster.wait_ready()?;
-    }
-    let all = write()?;
-    wait_for(all)?;
+    first = run(&words, "first")?;
+    words.goes_on()?;
+    words.lose_brokers()?;
     first.call(&json!({"do": "closeStreams"}))?;
-    let found = counts(&cluster)?;
-    assert_eq!(found.values().map(|counts| counts.len() as u64).sum::<u64>(), all);
-    for (word, counts) in found {
-        let expected: Vec<u64> = (1..=counts.len() as u64).collect();
-        ensure!(counts == expected, "{word}: {counts:?}");
+    words.check()
+}
+
+/// The application stops with the classic protocol and goes on in a streams group. It grows to five processes, of which
+/// two are killed and two stop; the brokers are killed meanwhile.
+#[test]
+fn a_streams_group_counts_exactly_while_it_grows_shrinks_and_loses_brokers() -> Result<()> {
+    ensure_java!();
+    let mut words = Words::new()?;
+    let run = |words: &Words, name: u32, protocol| {
+        start(&words.cluster, &words.folder, &name.to_string(), protocol)
+    };
+    let (mut old, close) = (run(&words, 0, "classic")?, json!({"do": "closeStreams"}));
+    words.goes_on()?;
+    old.call(&close)?;
+    drop(old);
+    let described = || words.cluster.ottla(&["group", "describe", "words"], "").unwrap_or_default();
+    wait_until("an empty classic group", LIMIT, || described().contains("Empty"))?;
+    let mut all = vec![run(&words, 0, "streams")?];
+    words.goes_on()?;
+    words.settles_with(1)?;
+    for name in 1..5 {
+        words.write()?;
+        all.push(run(&words, name, "streams")?);
     }
-    cluster.stop()
+    words.settles_with(5)?;
+    words.write()?;
+    all.truncate(3);
+    words.lose_brokers()?;
+    words.settles_with(3)?;
+    for mut process in all.drain(1..) {
+        words.write()?;
+        process.call(&close)?;
+    }
+    words.goes_on()?;
+    words.settles_with(1)?;
+    words.check()
 }

@@ -11,7 +11,7 @@ use crate::early_exit::{EarlyExit, ToolResult};
 
 /// How records are printed.
 #[derive(Debug)]
-pub(super) struct Formatter {
+pub(in crate::tools) struct Formatter {
     silent: bool,
     timestamp: bool,
     partition: bool,
@@ -83,7 +83,12 @@ impl Formatter {
     }
 
     /// Appends a record to the output.
-    pub(super) fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) -> ToolResult<()> {
+    pub(in crate::tools) fn write(
+        &self,
+        record: &ConsumedRecord,
+        deliveries: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> ToolResult<()> {
         if self.silent {
             return Ok(());
         }
@@ -104,7 +109,8 @@ impl Formatter {
         }
         // Kafka's tool does not pass these two properties to its formatter.
         if self.delivery {
-            columns.push(b"Delivery:NOT_PRESENT".to_vec());
+            let count = deliveries.map_or_else(|| "NOT_PRESENT".to_owned(), |it| it.to_string());
+            columns.push(format!("Delivery:{count}").into_bytes());
         }
         if self.epoch {
             columns.push(b"Epoch:NOT_PRESENT".to_vec());
@@ -192,7 +198,7 @@ mod tests {
         record.value = Some(Bytes::from_static(&[0xff, 0xfe]));
         record.headers = vec![(Bytes::from_static(b"h"), None), (Bytes::from_static(b"i"), None)];
         let mut out = Vec::new();
-        formatter.unwrap().write(&record, &mut out).unwrap();
+        formatter.unwrap().write(&record, None, &mut out).unwrap();
         assert_eq!(String::from_utf8_lossy(&out), expected, "{properties:?}");
     }
 

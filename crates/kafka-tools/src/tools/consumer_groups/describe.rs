@@ -97,7 +97,7 @@ async fn rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<Row>> {
 }
 
 /// End offsets of partitions; none for partitions without a leader.
-pub(super) async fn ends(
+pub(in crate::tools) async fn ends(
     admin: &Admin,
     partitions: &Partitions,
     spec: OffsetSpec,

@@ -15,7 +15,7 @@ use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
 
 /// New offsets of one group.
-type Plan = BTreeMap<(String, PartitionIndex), Offset>;
+pub(in crate::tools) type Plan = BTreeMap<(String, PartitionIndex), Offset>;
 
 /// Plans the new offsets, commits them with `--execute`, and prints them.
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
@@ -74,9 +74,14 @@ async fn scope(admin: &Admin, options: &Options, group: &str) -> ToolResult<Part
             "One of the reset scopes should be defined: --all-topics, --topic.".to_owned(),
         ));
     }
+    named(admin, options.all("topic")).await
+}
+
+/// The partitions of topics, or of `topic:0,1`.
+pub(in crate::tools) async fn named(admin: &Admin, topics: Vec<&str>) -> ToolResult<Partitions> {
     let mut partitions = Vec::new();
     let (some, whole): (Vec<&str>, Vec<&str>) =
-        options.all("topic").into_iter().partition(|topic| topic.contains(':'));
+        topics.into_iter().partition(|topic| topic.contains(':'));
     for topic in some {
         partitions.extend(partitions_of(topic)?);
     }
@@ -106,7 +111,7 @@ pub(super) fn partitions_of(argument: &str) -> ToolResult<Partitions> {
     list.split(',').map(partition).collect()
 }
 
-async fn plan(
+pub(in crate::tools) async fn plan(
     admin: &Admin,
     options: &Options,
     group: &str,
@@ -180,7 +185,12 @@ const ORDER: [&str; 7] = [
 ];
 
 /// Reads the offsets of a file. After an invalid file the exit code is 1; Kafka's tool ends with 0 after every error.
-async fn saved(admin: &Admin, path: &str, groups: &[String], named: &[&str]) -> ToolResult<Plans> {
+pub(in crate::tools) async fn saved(
+    admin: &Admin,
+    path: &str,
+    groups: &[String],
+    named: &[&str],
+) -> ToolResult<Plans> {
     let failed = |why: String| {
         let what = "Executing consumer group command failed due to";
         EarlyExit::stdout(format!("\nError: {what} {why}\nNo offset was changed."))
@@ -198,7 +208,11 @@ async fn saved(admin: &Admin, path: &str, groups: &[String], named: &[&str]) -> 
     }
 }
 
-async fn of_file(admin: &Admin, group: &str, file: &Plans) -> ToolResult<Plan> {
+pub(in crate::tools) async fn of_file(
+    admin: &Admin,
+    group: &str,
+    file: &Plans,
+) -> ToolResult<Plan> {
     let Some(wanted) = file.get(group) else {
         error(&format!("No reset plan for group {group} found."));
         return Ok(Plan::new());
@@ -208,7 +222,7 @@ async fn of_file(admin: &Admin, group: &str, file: &Plans) -> ToolResult<Plan> {
 }
 
 /// Refuses partitions that do not exist or have no leader.
-async fn there(admin: &Admin, partitions: &Partitions) -> ToolResult<()> {
+pub(in crate::tools) async fn there(admin: &Admin, partitions: &Partitions) -> ToolResult<()> {
     let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
     for (topic, index) in partitions {
         let known = admin.client().topic(topic, false).await.map_err(of_runtime)?;
@@ -272,20 +286,23 @@ async fn since(admin: &Admin, partitions: &Partitions, millis: i64) -> ToolResul
 }
 
 /// Sorts partitions in the order of a Java `HashMap`.
-fn partition_order<T>(items: &mut [T], key: impl Fn(&T) -> &(String, PartitionIndex)) {
+pub(in crate::tools) fn partition_order<T>(
+    items: &mut [T],
+    key: impl Fn(&T) -> &(String, PartitionIndex),
+) {
     hash_order_by(items, 16, |item| {
         let (topic, index) = key(item);
         partition_hash(topic, *index)
     });
 }
 
-fn sorted(plan: &Plan) -> Vec<(&(String, PartitionIndex), &Offset)> {
+pub(in crate::tools) fn sorted(plan: &Plan) -> Vec<(&(String, PartitionIndex), &Offset)> {
     let mut rows: Vec<_> = plan.iter().collect();
     partition_order(&mut rows, |row| row.0);
     rows
 }
 
-fn show(plans: &[(String, Plan)]) {
+pub(in crate::tools) fn show(plans: &[(String, Plan)]) {
     let group_width = plans.iter().map(|(group, _)| group.len()).max().unwrap_or(0).max(15);
     let topics = plans.iter().flat_map(|(_, plan)| plan.keys());
     let width = topics.map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
@@ -304,7 +321,7 @@ fn show(plans: &[(String, Plan)]) {
     print_line(&text);
 }
 
-fn export(plans: &[(String, Plan)], single: bool) {
+pub(in crate::tools) fn export(plans: &[(String, Plan)], single: bool) {
     let mut text = String::new();
     for (group, plan) in plans {
         for ((topic, index), offset) in sorted(plan) {

@@ -17,6 +17,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     rows: &[
         Row { title: "Lag", panels: LAG },
         Row { title: "Progress", panels: PROGRESS },
+        Row { title: "Queues", panels: QUEUES },
         Row { title: "Coordinators", panels: COORDINATORS },
         Row { title: "Transactions", panels: TRANSACTIONS },
     ],
@@ -87,8 +88,41 @@ static PROGRESS: &[Panel] = &[
                 "increase(%[$__rate_interval])",
                 &[&CONSUMER_GROUP_REBALANCES],
             ),
+            query(
+                "{{instance}} share",
+                "increase(%[$__rate_interval])",
+                &[&SHARE_GROUP_REBALANCES],
+            ),
+            query(
+                "{{instance}} streams",
+                "increase(%[$__rate_interval])",
+                &[&STREAMS_GROUP_REBALANCES],
+            ),
         ],
     ),
+];
+
+static QUEUES: &[Panel] = &[
+    Panel::lines(
+        "Records waiting",
+        "short",
+        "What each share group with members is not done with. If it grows, add members, or look for a stuck record \
+         with `ottla group describe`.",
+        &[query("{{consumergroup}}", "sum by (consumergroup) (%)", &[&SHARE_LAG])],
+    ),
+    Panel::lines(
+        "Answers of members",
+        "cps",
+        "Records per second that members accept, release, reject or renew. Many releases: their work fails.",
+        &[query("{{acktype}}", "sum by (acktype) (rate(%[$__rate_interval]))", &[&SHARE_RECORDS])],
+    ),
+    Panel::lines(
+        "Dead letters lost",
+        "short",
+        "Records that were given up without a letter, because the dead letter topic is missing or refuses them.",
+        &[query("{{instance}}", "increase(%[$__rate_interval])", &[&DEAD_LETTERS_LOST])],
+    )
+    .good(Good::Below(1.0)),
 ];
 
 static COORDINATORS: &[Panel] = &[
@@ -99,6 +133,8 @@ static COORDINATORS: &[Panel] = &[
         &[
             query("classic {{state}}", "sum by (state) (%)", &[&CLASSIC_GROUP_COUNT]),
             query("consumer {{state}}", "sum by (state) (%)", &[&CONSUMER_GROUP_COUNT]),
+            query("share {{state}}", "sum by (state) (%)", &[&SHARE_GROUP_COUNT]),
+            query("streams {{state}}", "sum by (state) (%)", &[&STREAMS_GROUP_COUNT]),
         ],
     ),
     Panel::lines(

@@ -1,0 +1,305 @@
+//! `ottla group describe`: members, offsets and lag; a share group's records in flight, and a streams group's tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
+use ottla_types::PartitionIndex;
+use serde::Serialize;
+
+use super::group::near_group;
+use super::group_offsets::GroupOffsets;
+use super::group_records::{self, Pending};
+use super::partly;
+use crate::exit::{Exit, Failure};
+use crate::output::{Render, Text, maybe};
+use crate::table::Table;
+use crate::terminal::Terminal;
+
+#[derive(Serialize)]
+struct Described {
+    group: String,
+    state: String,
+    protocol: String,
+    assignor: String,
+    members: Vec<Member>,
+    offsets: Vec<Progress>,
+    total_lag: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    in_flight: Vec<Pending>,
+}
+
+#[derive(Serialize)]
+struct Member {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    partitions: usize,
+    #[serde(flatten)]
+    thread: Option<Thread>,
+}
+
+/// A member of a streams group; tasks have the names that Kafka Streams gives them, such as `1_0`.
+#[derive(Serialize)]
+struct Thread {
+    process: String,
+    active_tasks: Vec<String>,
+    standby_tasks: Vec<String>,
+    warmup_tasks: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Progress {
+    topic: String,
+    partition: u32,
+    committed: Option<u64>,
+    end: Option<u64>,
+    lag: Option<u64>,
+    member: Option<String>,
+    client_id: Option<String>,
+}
+
+impl Render for Vec<Described> {
+    fn text(&self, text: &mut Text) {
+        for group in self {
+            text.gap();
+            text.field("group", &group.group);
+            text.field("state", &group.state);
+            if !group.assignor.is_empty() {
+                text.field("assignor", &group.assignor);
+            }
+            text.field("members", group.members.len().to_string());
+            text.field("lag", group.total_lag.to_string());
+            if !group.offsets.is_empty() {
+                text.gap();
+                let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
+                let of_share = ["topic", "partition", "start", "end", "lag"];
+                let columns = if group.protocol == "share" { &of_share[..] } else { &columns };
+                let mut table = Table::new(columns);
+                for row in &group.offsets {
+                    let cells = [
+                        row.topic.clone(),
+                        row.partition.to_string(),
+                        maybe(row.committed),
+                        maybe(row.end),
+                        maybe(row.lag),
+                        maybe(row.client_id.clone()),
+                        maybe(row.member.clone()),
+                    ];
+                    table.row(cells.into_iter().take(columns.len()));
+                }
+                text.table(&table);
+            }
+            group_records::show(&group.in_flight, text);
+            show_tasks(&group.members, text);
+            let idle = group.members.iter().filter(|member| member.partitions == 0).count();
+            if 0 < idle {
+                text.gap();
+                text.line(format!("{idle} members without a partition"));
+            }
+        }
+    }
+}
+
+fn show_tasks(members: &[Member], text: &mut Text) {
+    let threads = Vec::from_iter(members.iter().filter_map(|it| Some((it, it.thread.as_ref()?))));
+    if threads.is_empty() {
+        return;
+    }
+    let mut table = Table::new(&["client", "process", "active", "standby", "warm-up"]);
+    let list = |tasks: &[String]| maybe(Some(tasks.join(" ")).filter(|it| !it.is_empty()));
+    for (member, it) in threads {
+        table.row([
+            member.client_id.clone(),
+            it.process.clone(),
+            list(&it.active_tasks),
+            list(&it.standby_tasks),
+            list(&it.warmup_tasks),
+        ]);
+    }
+    text.gap();
+    text.table(&table);
+}
+
+pub(super) async fn run(
+    admin: &Admin,
+    ids: &[String],
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
+    for id in ids {
+        match describe_one(admin, id).await {
+            Ok(group) => found.push(group),
+            Err(failure) => failures.push(near_group(admin, id, failure).await),
+        }
+    }
+    if !found.is_empty() {
+        terminal.print(&found)?;
+    }
+    Ok(partly(terminal, ids.len(), failures))
+}
+
+async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
+    let GroupOffsets { share, at: committed, lags } = GroupOffsets::read(admin, id).await?;
+    let is_share = share.is_some();
+    let (group, threads) = match share {
+        Some(group) => (group, Vec::new()),
+        None => match admin.describe_streams_group(id).await? {
+            Some(streams) => (streams.group, streams.members),
+            None => (admin.describe_group(id).await?, Vec::new()),
+        },
+    };
+    // Before KIP-1043 a group that does not exist was described as dead.
+    if group.state == "Dead" && committed.is_empty() {
+        return Err(Failure::new(Exit::NotFound, format!("group {id} does not exist")));
+    }
+    let owners = owners(&group);
+    let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
+    let (mut ends, mut in_flight) = (BTreeMap::new(), Vec::new());
+    for (topic, indexes) in by_topic(keys.iter().copied()) {
+        // A topic may be gone while the group still has offsets in it.
+        for (index, end) in
+            admin.list_offsets(topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
+        {
+            ends.insert((topic.to_owned(), index), end.ok().and_then(|end| end.offset));
+        }
+    }
+    for (topic, indexes) in by_topic(committed.keys().filter(|_| is_share)) {
+        in_flight.extend(group_records::pending(admin, &group, topic, &indexes).await);
+    }
+    let offsets: Vec<Progress> = keys
+        .into_iter()
+        .map(|key| {
+            let own = committed.get(key).copied();
+            let end = ends.get(key).copied().flatten();
+            // A partition of a share group has many members.
+            let owner = owners.get(key).filter(|_| !is_share);
+            Progress {
+                topic: key.0.clone(),
+                partition: key.1.0,
+                committed: own.map(|offset| offset.0),
+                end: end.map(|offset| offset.0),
+                lag: lags
+                    .get(key)
+                    .copied()
+                    .or_else(|| own.zip(end).map(|(own, end)| end.since(own))),
+                member: owner.map(|(member, _)| member.clone()),
+                client_id: owner.map(|(_, client)| client.clone()),
+            }
+        })
+        .collect();
+    Ok(Described {
+        group: group.id.clone(),
+        state: group.state.clone(),
+        protocol: group.protocol_type.clone(),
+        assignor: group.assignor.clone(),
+        members: group
+            .members
+            .iter()
+            .enumerate()
+            .map(|(at, it)| member(it, threads.get(at)))
+            .collect(),
+        in_flight,
+        total_lag: offsets.iter().filter_map(|row| row.lag).sum(),
+        offsets,
+    })
+}
+
+fn by_topic<'a>(
+    all: impl Iterator<Item = &'a (String, PartitionIndex)>,
+) -> BTreeMap<&'a str, Vec<PartitionIndex>> {
+    let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    all.for_each(|(topic, index)| topics.entry(topic).or_default().push(*index));
+    topics
+}
+
+type Owners = BTreeMap<(String, PartitionIndex), (String, String)>;
+
+fn owners(group: &GroupDescription) -> Owners {
+    let mut owners = Owners::new();
+    for member in &group.members {
+        for (topic, indexes) in &member.assigned {
+            for index in indexes {
+                let owner = (member.id.clone(), member.client_id.clone());
+                owners.insert((topic.clone(), *index), owner);
+            }
+        }
+    }
+    owners
+}
+
+fn member(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>) -> Member {
+    let names = |tasks: &BTreeMap<String, Vec<PartitionIndex>>| {
+        tasks
+            .iter()
+            .flat_map(|(part, all)| all.iter().map(move |index| format!("{part}_{index}")))
+            .collect()
+    };
+    Member {
+        thread: thread.map(|it| Thread {
+            process: it.process.clone(),
+            active_tasks: names(&it.tasks.active),
+            standby_tasks: names(&it.tasks.standby),
+            warmup_tasks: names(&it.tasks.warmup),
+        }),
+        id: member.id.clone(),
+        instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.host.clone(),
+        partitions: member.assigned.values().map(Vec::len).sum(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_description_shows_lag_and_owner() {
+        let progress = |partition, committed, end: u64, client: Option<&str>| Progress {
+            topic: "orders".to_owned(),
+            partition,
+            committed,
+            end: Some(end),
+            lag: committed.map(|own: u64| end - own),
+            member: client.map(|client| format!("{client}-1")),
+            client_id: client.map(str::to_owned),
+        };
+        let group = Described {
+            group: "billing".to_owned(),
+            state: "Stable".to_owned(),
+            protocol: "consumer".to_owned(),
+            assignor: "range".to_owned(),
+            members: vec![Member {
+                id: "app-1".to_owned(),
+                instance_id: None,
+                client_id: "app".to_owned(),
+                host: "/127.0.0.1".to_owned(),
+                partitions: 0,
+                thread: None,
+            }],
+            offsets: vec![progress(0, Some(7), 17, Some("app")), progress(1, None, 3, None)],
+            total_lag: 10,
+            in_flight: Vec::new(),
+        };
+        let mut text = Text::default();
+        vec![group].text(&mut text);
+        assert_eq!(
+            text.into_string(),
+            "\
+group           billing
+state           Stable
+assignor        range
+members         1
+lag             10
+
+TOPIC   PARTITION  COMMITTED  END  LAG  CLIENT  MEMBER
+orders          0          7   17   10  app     app-1
+orders          1          -    3    -  -       -
+
+1 members without a partition
+"
+        );
+    }
+}

@@ -1,0 +1,137 @@
+//! A share group's records in flight: how `ottla group describe` shows them, and `ottla group release|archive`.
+
+use clap::Args;
+use ottla_client::{Admin, GroupDescription};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
+use serde::Serialize;
+
+use super::group::near_group;
+use super::topic::{existing, wanted_partitions};
+use crate::exit::{Exit, Failure};
+use crate::output::{Text, maybe};
+use crate::table::Table;
+use crate::terminal::Terminal;
+
+/// Arguments of `ottla group release` and `ottla group archive`.
+#[derive(Debug, Args)]
+pub(crate) struct RecordArgs {
+    /// The share group
+    group: String,
+    /// The record's topic
+    topic: String,
+    /// Its partition
+    partition: u32,
+    /// Its offset; `ottla group describe` shows the oldest in flight
+    offset: u64,
+    /// Does not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// The records in flight of one partition.
+#[derive(Serialize)]
+pub(super) struct Pending {
+    topic: String,
+    partition: u32,
+    records: u64,
+    oldest: u64,
+    deliveries: u16,
+    member: Option<String>,
+    client_id: Option<String>,
+}
+
+/// Nothing if the leaders do not tell: they are Kafka's, or the user may not read the queue.
+pub(super) async fn pending(
+    admin: &Admin,
+    group: &GroupDescription,
+    topic: &str,
+    indexes: &[PartitionIndex],
+) -> Vec<Pending> {
+    let all = admin.records_in_flight(&group.id, topic, indexes).await.unwrap_or_default();
+    let rows = all.into_iter().map(|(index, it)| Pending {
+        topic: topic.to_owned(),
+        partition: index.0,
+        records: it.records,
+        oldest: it.oldest.0,
+        deliveries: it.deliveries,
+        client_id: group
+            .members
+            .iter()
+            .find(|one| Some(&one.id) == it.holder.as_ref())
+            .map(|one| one.client_id.clone()),
+        member: it.holder,
+    });
+    rows.collect()
+}
+
+pub(super) fn show(all: &[Pending], text: &mut Text) {
+    if all.is_empty() {
+        return;
+    }
+    let mut table = Table::new(&[
+        "topic",
+        "partition",
+        "in flight",
+        "oldest",
+        "deliveries",
+        "client",
+        "member",
+    ]);
+    for it in all {
+        let numbers = [it.partition.into(), it.records, it.oldest, it.deliveries.into()]
+            .map(|it: u64| it.to_string());
+        let holder = [maybe(it.client_id.as_ref()), maybe(it.member.as_ref())];
+        table.row([it.topic.clone()].into_iter().chain(numbers).chain(holder));
+    }
+    text.gap();
+    text.table(&table);
+}
+
+pub(super) async fn overrule(
+    admin: &Admin,
+    args: &RecordArgs,
+    archives: bool,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let RecordArgs { group, topic, partition, offset, yes } = args;
+    if admin.describe_share_group(group).await?.is_none() {
+        let failure = Failure::new(Exit::NotFound, format!("there is no share group {group}"));
+        return Err(near_group(admin, group, failure).await);
+    }
+    wanted_partitions(&existing(admin, topic).await?, &[*partition])?;
+    let (record, index) =
+        (format!("offset {offset} of {topic}-{partition}"), PartitionIndex(*partition));
+    if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("group {group} has got no record of {topic}-{partition}"),
+        ));
+    }
+    let question = match archives {
+        true => format!("Never deliver {record} to {group} again?"),
+        false => {
+            format!("Deliver {record} to {group} again, though a member may still work on it?")
+        }
+    };
+    terminal.confirm(*yes, &question)?;
+    if let Err(error) =
+        admin.overrule_record(group, (topic, index, Offset(*offset)), archives).await
+    {
+        return Err(match error.code() {
+            Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
+                Failure::new(
+                    Exit::Failed,
+                    format!("the leader of {topic}-{partition} is no Ottla, and cannot do that"),
+                )
+            }
+            Some(ErrorCode::InvalidRecordState) => {
+                Failure::new(Exit::NotFound, format!("{record} is not in flight")).with_hint(
+                    format!("`ottla group describe {group}` shows the oldest record that is."),
+                )
+            }
+            _ => error.into(),
+        });
+    }
+    terminal.say(format!("{record} {}", if archives { "archived" } else { "released" }));
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,167 @@
+//! Calls about streams groups (KIP-1071). They are listed and deleted like other groups, and have offsets like them.
+
+use std::collections::BTreeMap;
+
+use ottla_codec::Str;
+use ottla_protocol::{
+    ApiKey, StreamsGroupDescribeRequest, streams_group_describe_response as wire,
+};
+use ottla_types::{ErrorCode, PartitionIndex};
+
+use super::topics::no_answer;
+use super::{Admin, GroupDescription, GroupMember, Node};
+use crate::client::Keeps;
+use crate::error::{ClientError, Refusal};
+use crate::reach::Purpose;
+
+/// A streams group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsGroup {
+    /// As other groups are described; a member's partitions are those that its active tasks read.
+    pub group: GroupDescription,
+    /// The parts of its topology, by id.
+    pub subtopologies: BTreeMap<String, Subtopology>,
+    /// More about its members, in their order.
+    pub members: Vec<StreamsMember>,
+}
+
+/// The topics of a part of a topology.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subtopology {
+    /// The topics of others that it reads.
+    pub sources: Vec<String>,
+    /// The repartition topics that it reads.
+    pub repartitions: Vec<String>,
+    /// The topics that keep its state.
+    pub changelogs: Vec<String>,
+}
+
+/// A thread of a streams application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsMember {
+    /// Its epoch.
+    pub epoch: i32,
+    /// Epoch of its topology.
+    pub topology_epoch: i32,
+    /// The instance of the application that it belongs to.
+    pub process: String,
+    /// The tasks that it has.
+    pub tasks: StreamsTasks,
+    /// Those that it should have.
+    pub target: StreamsTasks,
+}
+
+/// Partitions by subtopology.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsTasks {
+    /// It processes their records.
+    pub active: BTreeMap<String, Vec<PartitionIndex>>,
+    /// It keeps copies of their state.
+    pub standby: BTreeMap<String, Vec<PartitionIndex>>,
+    /// It builds up their state.
+    pub warmup: BTreeMap<String, Vec<PartitionIndex>>,
+}
+
+impl Admin {
+    /// Describes a streams group; `None` if there is none of this id, or the cluster has no streams groups.
+    ///
+    /// # Errors
+    /// When its coordinator does not answer or refuses.
+    pub async fn describe_streams_group(
+        &self,
+        id: &str,
+    ) -> Result<Option<StreamsGroup>, ClientError> {
+        let request =
+            StreamsGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
+        let what = || format!("group {id}");
+        let ask = || async {
+            let (node, connection) =
+                self.client.coordinator_node(Keeps::Groups, id, Purpose::Any).await?;
+            if connection.range(ApiKey::StreamsGroupDescribe).is_none() {
+                return Ok(None);
+            }
+            let response = connection.send(&request).await?;
+            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            let code = ErrorCode::from_code(group.error_code);
+            if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) {
+                return Ok(None);
+            }
+            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            let coordinator =
+                Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
+            Ok(Some(described(group, coordinator)))
+        };
+        self.client.retry(&format!("describing group {id}"), true, ask).await
+    }
+}
+
+fn described(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
+    let names = |all: &[wire::TopicInfo]| all.iter().map(|it| it.name.to_string()).collect();
+    let parts = group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()).map(|it| {
+        let part = Subtopology {
+            sources: it.source_topics.iter().map(Str::to_string).collect(),
+            repartitions: names(&it.repartition_source_topics),
+            changelogs: names(&it.state_changelog_topics),
+        };
+        (it.subtopology_id.to_string(), part)
+    });
+    let subtopologies: BTreeMap<_, _> = parts.collect();
+    let members = group.members.iter().map(|it| {
+        let tasks = tasks(&it.assignment);
+        let inputs =
+            tasks.active.iter().filter_map(|(id, indexes)| Some((subtopologies.get(id)?, indexes)));
+        let inputs = inputs.flat_map(|(part, indexes)| {
+            part.sources
+                .iter()
+                .chain(&part.repartitions)
+                .map(|topic| (topic.clone(), indexes.clone()))
+        });
+        let member = GroupMember {
+            id: it.member_id.to_string(),
+            instance_id: it.instance_id.as_ref().map(Str::to_string),
+            client_id: it.client_id.to_string(),
+            host: it.client_host.to_string(),
+            assigned: inputs.collect(),
+            consumer: None,
+        };
+        let (epoch, topology_epoch, process) =
+            (it.member_epoch, it.topology_epoch, it.process_id.to_string());
+        (
+            member,
+            StreamsMember {
+                epoch,
+                topology_epoch,
+                process,
+                tasks,
+                target: self::tasks(&it.target_assignment),
+            },
+        )
+    });
+    let (plain, members) = members.unzip();
+    let group = GroupDescription {
+        id: group.group_id.to_string(),
+        state: group.group_state.to_string(),
+        protocol_type: "streams".to_owned(),
+        assignor: group.assignor_name.as_deref().unwrap_or_default().to_owned(),
+        coordinator,
+        epochs: Some((group.group_epoch, group.assignment_epoch)),
+        members: plain,
+    };
+    StreamsGroup { group, subtopologies, members }
+}
+
+fn tasks(it: &wire::Assignment) -> StreamsTasks {
+    let part = |ids: &wire::TaskIds| {
+        (
+            ids.subtopology_id.to_string(),
+            ids.partitions.iter().copied().filter_map(PartitionIndex::from_wire).collect(),
+        )
+    };
+    let [active, standby, warmup] = [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks]
+        .map(|all| all.iter().map(part).collect());
+    StreamsTasks { active, standby, warmup }
+}

@@ -1,0 +1,258 @@
+//! A member of a share group (KIP-932): it takes records from a queue, and answers for each of them.
+//!
+//! A task sends the heartbeats. Each leader has a [`Session`] on a connection of its own, with one request at a time; a
+//! session that is dropped closes the connection, and the leader releases the records that it still holds.
+
+mod heartbeat;
+mod session;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_record::DecompressLimits;
+use ottla_types::{ErrorCode, NodeId};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::{Client, Keeps};
+use crate::consumer::ConsumedRecord;
+use crate::coordinator::Coordinator;
+use crate::error::{ClientError, Refusal};
+use crate::group::new_member_id;
+use heartbeat::Assignment;
+use session::{Acks, Outcome, Place, Session};
+
+/// Before a leader that has failed is asked again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Options of a share group's member.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ShareOptions {
+    /// Records that it asks each leader for (`max.poll.records`).
+    pub max_records: u32,
+    /// Whether it gets no more than that, and not the rest of their last batch (`share.acquire.mode=record_limit`).
+    pub is_record_limit: bool,
+    /// Most bytes from each leader, unless the first batch has more.
+    pub max_bytes: u32,
+    /// How long a leader waits for records.
+    pub max_wait: Duration,
+    /// Limits for compressed batches.
+    pub limits: DecompressLimits,
+}
+
+impl Default for ShareOptions {
+    fn default() -> Self {
+        let (max_wait, limits) = (Duration::from_millis(500), DecompressLimits::default());
+        Self { max_records: 500, is_record_limit: false, max_bytes: 50 << 20, max_wait, limits }
+    }
+}
+
+/// A member's answer for a record; the values are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Acknowledgement {
+    /// It is processed.
+    Accept = 1,
+    /// It should be delivered again.
+    Release = 2,
+    /// It cannot be processed, and is never delivered again.
+    Reject = 3,
+    /// The member keeps it for another lock duration, and answers again later (since Kafka 4.2).
+    Renew = 4,
+}
+
+/// A record that is locked for this member.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SharedRecord {
+    /// The record.
+    pub record: ConsumedRecord,
+    /// How often it was delivered, this time included.
+    pub deliveries: u16,
+    leader: NodeId,
+    place: Place,
+}
+
+/// What the tasks of a member share.
+#[derive(Debug)]
+struct Member {
+    coordinator: Coordinator,
+    id: Str,
+    topics: Vec<String>,
+    options: ShareOptions,
+}
+
+/// A member of a share group.
+///
+/// A record without an answer comes again when its lock expires, or when the member is dropped. The member fetches only
+/// during [`Self::poll`], but another leader's records may arrive after the poll has returned, and wait for the next.
+#[derive(Debug)]
+pub struct ShareConsumer {
+    member: Arc<Member>,
+    heartbeats: JoinSet<ClientError>,
+    assignment: watch::Receiver<Assignment>,
+    idle: BTreeMap<NodeId, Session>,
+    /// The leaders with a request, and whether it has answers.
+    busy: BTreeMap<NodeId, bool>,
+    requests: JoinSet<(Session, Outcome)>,
+    unsent: BTreeMap<NodeId, Acks>,
+    received: Vec<SharedRecord>,
+    /// Why answers since the last commit were not confirmed.
+    unconfirmed: Option<ClientError>,
+    /// An error of a fetch that does not pass by itself.
+    failure: Option<ClientError>,
+}
+
+impl ShareConsumer {
+    /// Joins `group` in the background. Must be called inside a tokio runtime.
+    pub fn new(client: Client, group: &str, topics: Vec<String>, options: ShareOptions) -> Self {
+        let coordinator = Coordinator::new(client, Keeps::Groups, group);
+        let member = Arc::new(Member { coordinator, id: new_member_id(), topics, options });
+        let (sender, assignment) = watch::channel(Vec::new());
+        Self {
+            heartbeats: JoinSet::from_iter([heartbeat::run(member.clone(), sender)]),
+            member,
+            assignment,
+            idle: BTreeMap::new(),
+            busy: BTreeMap::new(),
+            requests: JoinSet::new(),
+            unsent: BTreeMap::new(),
+            received: Vec::new(),
+            unconfirmed: None,
+            failure: None,
+        }
+    }
+
+    /// Sends the answers so far, and waits for records; returns none after the timeout. It may be cancelled.
+    ///
+    /// # Errors
+    /// The coordinator or a leader refuses for good, or records cannot be read.
+    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<SharedRecord>, ClientError> {
+        let deadline = Instant::now() + timeout;
+        while self.received.is_empty() {
+            self.failure.take().map_or(Ok(()), Err)?;
+            let Ok(leaders) = tokio::time::timeout_at(deadline, self.leaders()).await else {
+                break;
+            };
+            let (mut leaders, are_all_known) = leaders?;
+            for node in self.unsent.keys() {
+                leaders.entry(*node).or_default();
+            }
+            for (node, wanted) in leaders {
+                self.send(node, Some(wanted));
+            }
+            tokio::select! {
+                biased;
+                Some(Ok(done)) = self.requests.join_next() => self.take(done),
+                Ok(()) = self.assignment.changed() => {}
+                ended = self.heartbeats.join_next() => {
+                    let again = || ClientError::Invalid("the member is out of its group after an earlier error".to_owned());
+                    return Err(ended.and_then(Result::ok).unwrap_or_else(again));
+                }
+                () = sleep(PAUSE), if !are_all_known => {}
+                () = sleep_until(deadline) => break,
+            }
+        }
+        Ok(std::mem::take(&mut self.received))
+    }
+
+    /// Notes the answer for a record. The next poll or commit sends it.
+    pub fn acknowledge(&mut self, record: &SharedRecord, answer: Acknowledgement) {
+        let acks = self.unsent.entry(record.leader).or_default();
+        acks.entry(record.place).or_default().push((record.record.offset, answer as i8));
+    }
+
+    /// Sends the answers so far, and waits until the leaders have stored them.
+    ///
+    /// # Errors
+    /// An answer since the last commit was not confirmed, so its record may come again.
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        while !self.unsent.is_empty() || self.busy.values().any(|has_answers| *has_answers) {
+            for node in Vec::from_iter(self.unsent.keys().copied()) {
+                self.send(node, None);
+            }
+            let Some(Ok(done)) = self.requests.join_next().await else { break };
+            self.take(done);
+        }
+        self.unconfirmed.take().map_or(Ok(()), Err)
+    }
+
+    /// Commits, releases the records without an answer, and leaves the group.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn close(mut self) -> Result<(), ClientError> {
+        let committed = self.commit().await;
+        self.heartbeats.shutdown().await;
+        for session in std::mem::take(&mut self.idle).into_values() {
+            session.close().await;
+        }
+        heartbeat::leave(&self.member).await;
+        committed
+    }
+
+    /// The assigned partitions by leader, and whether all of them have one.
+    async fn leaders(
+        &mut self,
+    ) -> Result<(BTreeMap<NodeId, BTreeMap<Place, Arc<str>>>, bool), ClientError> {
+        let assigned = self.assignment.borrow_and_update().clone();
+        let (mut leaders, mut are_all_known) = (BTreeMap::<_, BTreeMap<_, _>>::new(), true);
+        for (topic, place) in assigned {
+            match self.member.coordinator.client.leader_id(&topic, place.1).await {
+                Ok(leader) => drop(leaders.entry(leader).or_default().insert(place, topic)),
+                Err(error) if error.is_retriable() || error.is_outage() => {
+                    self.member.coordinator.client.forget_topic(&topic);
+                    are_all_known = false;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((leaders, are_all_known))
+    }
+
+    /// Starts a request unless the leader has one: with the answers for it, and for records if there is `wanted`.
+    fn send(&mut self, node: NodeId, wanted: Option<BTreeMap<Place, Arc<str>>>) {
+        if self.busy.contains_key(&node) {
+            return;
+        }
+        let mut session =
+            self.idle.remove(&node).unwrap_or_else(|| Session::new(self.member.clone(), node));
+        let acks = self.unsent.remove(&node).unwrap_or_default();
+        self.busy.insert(node, !acks.is_empty());
+        self.requests.spawn(async move {
+            let outcome = session.exchange(acks, wanted).await;
+            (session, outcome)
+        });
+    }
+
+    fn take(&mut self, (session, outcome): (Session, Outcome)) {
+        self.busy.remove(&session.node);
+        self.idle.insert(session.node, session);
+        self.received.extend(outcome.records);
+        self.unconfirmed = self.unconfirmed.take().or(outcome.unconfirmed);
+        self.failure = self.failure.take().or(outcome.failure);
+    }
+}
+
+impl Member {
+    fn group(&self) -> Str {
+        Str::from(&*self.coordinator.key)
+    }
+
+    fn check(&self, code: i16, message: Option<&Str>) -> Result<(), Refusal> {
+        self.coordinator.check(code, message.map(Str::as_str))
+    }
+}
+
+/// Whether a member goes on after this error of a leader or of its coordinator.
+fn passes(error: &ClientError) -> bool {
+    use ErrorCode as E;
+    let own = [E::FencedMemberEpoch, E::UnknownMemberId, E::BrokerNotAvailable];
+    error.is_retriable()
+        || error.is_outage()
+        || error.code().is_some_and(|code| own.contains(&code))
+}

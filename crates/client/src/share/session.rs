@@ -1,0 +1,314 @@
+//! A member's share session at one leader. After any error of a whole request a new one is opened.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_codec::RecordData;
+use ottla_protocol::share_fetch_response::PartitionData;
+use ottla_protocol::{
+    ShareAcknowledgeRequest, ShareFetchRequest, share_acknowledge_request as acknowledge,
+    share_fetch_request as fetch,
+};
+use ottla_record::Batches;
+use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
+
+use super::{Acknowledgement, Member, PAUSE, SharedRecord, passes};
+use crate::aborted::Aborted;
+use crate::admin::millis;
+use crate::connection::Connection;
+use crate::consumer::records::read_batch;
+use crate::error::ClientError;
+use crate::reach::Purpose;
+
+pub(super) type Place = (Uuid, PartitionIndex);
+/// Offsets with the types of their acknowledgements.
+pub(super) type Acks = BTreeMap<Place, Vec<(Offset, i8)>>;
+
+/// The type for an offset that is locked for the member and has no record.
+const GAP: i8 = 0;
+const LAST_EPOCH: i32 = -1;
+
+#[derive(Debug)]
+pub(super) struct Session {
+    member: Arc<Member>,
+    pub(super) node: NodeId,
+    /// With the epoch of the next request.
+    open: Option<(Connection, i32)>,
+    /// The partitions that the leader has in the session, with their topics.
+    partitions: BTreeMap<Place, Arc<str>>,
+    gaps: Acks,
+}
+
+/// What came of a request.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) records: Vec<SharedRecord>,
+    pub(super) unconfirmed: Option<ClientError>,
+    pub(super) failure: Option<ClientError>,
+}
+
+impl Session {
+    pub(super) fn new(member: Arc<Member>, node: NodeId) -> Self {
+        Self { member, node, open: None, partitions: BTreeMap::new(), gaps: Acks::new() }
+    }
+
+    /// Sends acknowledgements, and fetches from the wanted partitions.
+    pub(super) async fn exchange(
+        &mut self,
+        mut acks: Acks,
+        wanted: Option<BTreeMap<Place, Arc<str>>>,
+    ) -> Outcome {
+        let mut outcome = Outcome::default();
+        if self.open.is_none() && !std::mem::take(&mut acks).is_empty() {
+            outcome.unconfirmed = self
+                .member
+                .check(ErrorCode::ShareSessionNotFound.code(), None)
+                .err()
+                .map(Into::into);
+        }
+        let has_answers = !acks.is_empty();
+        for (place, gaps) in std::mem::take(&mut self.gaps) {
+            acks.entry(place).or_default().extend(gaps);
+        }
+        // A request that renews locks must not fetch.
+        let renews = acks.values().flatten().any(|(_, kind)| *kind == Acknowledgement::Renew as i8);
+        let result = match wanted.filter(|wanted| !wanted.is_empty() && !renews) {
+            Some(wanted) => self.fetch(acks, wanted, &mut outcome).await,
+            None if acks.is_empty() => Ok(()),
+            None => self.acknowledge(acks, renews, &mut outcome).await,
+        };
+        if let Err(error) = result {
+            let client = &self.member.coordinator.client;
+            self.partitions.values().for_each(|topic| client.forget_topic(topic));
+            *self = Self::new(self.member.clone(), self.node);
+            // Their locks end with the session.
+            outcome.records.clear();
+            // An error that lasts comes again with the next fetch.
+            match has_answers {
+                true => outcome.unconfirmed = Some(error),
+                false => outcome.failure = Some(error).filter(|error| !passes(error)),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        outcome
+    }
+
+    /// The connection, and the epoch for a request on it.
+    async fn next(&mut self) -> Result<(Connection, i32), ClientError> {
+        let (connection, epoch) = match self.open.take() {
+            Some(open) => open,
+            None => {
+                (self.member.coordinator.client.node_for(self.node, Purpose::Waiting).await?, 0)
+            }
+        };
+        self.open = Some((connection.clone(), epoch.checked_add(1).unwrap_or(1)));
+        Ok((connection, epoch))
+    }
+
+    async fn acknowledge(
+        &mut self,
+        acks: Acks,
+        renews: bool,
+        outcome: &mut Outcome,
+    ) -> Result<(), ClientError> {
+        let batch = |(first_offset, last_offset, kind)| acknowledge::AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![kind],
+        };
+        let partitions = acks.into_iter().map(|((id, index), all)| {
+            let acknowledgement_batches = runs(all).map(batch).collect();
+            (
+                id,
+                acknowledge::AcknowledgePartition {
+                    partition_index: index.to_wire(),
+                    acknowledgement_batches,
+                },
+            )
+        });
+        let topics = by_topic(partitions)
+            .map(|(topic_id, partitions)| acknowledge::AcknowledgeTopic { topic_id, partitions });
+        let (connection, epoch) = self.next().await?;
+        let request = ShareAcknowledgeRequest {
+            is_renew_ack: renews,
+            topics: topics.collect(),
+            ..self.acknowledgement(epoch)
+        };
+        let response = connection.send(&request).await?;
+        self.member.check(response.error_code, response.error_message.as_ref())?;
+        for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            if let Err(refusal) = self.member.check(it.error_code, it.error_message.as_ref()) {
+                outcome.unconfirmed = Some(refusal.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn acknowledgement(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
+        let (group_id, member_id) = (Some(self.member.group()), Some(self.member.id.clone()));
+        ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, ..Default::default() }
+    }
+
+    async fn fetch(
+        &mut self,
+        mut acks: Acks,
+        wanted: BTreeMap<Place, Arc<str>>,
+        outcome: &mut Outcome,
+    ) -> Result<(), ClientError> {
+        let mut before = std::mem::replace(&mut self.partitions, wanted);
+        for place in self.partitions.keys().filter(|place| before.remove(place).is_none()) {
+            acks.entry(*place).or_default();
+        }
+        // A partition that a request names is in the session, unless the request also forgets it.
+        let forgotten =
+            before.keys().chain(acks.keys()).filter(|place| !self.partitions.contains_key(place));
+        let forgotten = by_topic(forgotten.map(|(id, index)| (*id, index.to_wire())));
+        let batch = |(first_offset, last_offset, kind)| fetch::AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![kind],
+        };
+        let partitions = acks.into_iter().map(|((id, index), all)| {
+            let acknowledgement_batches = runs(all).map(batch).collect();
+            (
+                id,
+                fetch::FetchPartition { partition_index: index.to_wire(), acknowledgement_batches },
+            )
+        });
+        let (connection, share_session_epoch) = self.next().await?;
+        let (options, limit) = (&self.member.options, |it| i32::try_from(it).unwrap_or(i32::MAX));
+        let request = ShareFetchRequest {
+            group_id: Some(self.member.group()),
+            member_id: Some(self.member.id.clone()),
+            share_session_epoch,
+            max_wait_ms: millis(options.max_wait),
+            min_bytes: 1,
+            max_bytes: limit(options.max_bytes),
+            max_records: limit(options.max_records),
+            batch_size: limit(options.max_records),
+            share_acquire_mode: options.is_record_limit.into(),
+            is_renew_ack: false,
+            topics: by_topic(partitions)
+                .map(|(topic_id, partitions)| fetch::FetchTopic { topic_id, partitions })
+                .collect(),
+            forgotten_topics_data: forgotten
+                .map(|(topic_id, partitions)| fetch::ForgottenTopic { topic_id, partitions })
+                .collect(),
+        };
+        let timeout =
+            self.member.coordinator.client.options().connection.request_timeout + options.max_wait;
+        let response = connection.send_capped(&request, i16::MAX, timeout).await?;
+        self.member.check(response.error_code, response.error_message.as_ref())?;
+        let mut has_errors = false;
+        for topic in response.responses {
+            for data in topic.partitions {
+                has_errors |= data.error_code != 0;
+                self.receive(topic.topic_id, data, outcome)?;
+            }
+        }
+        if has_errors && outcome.records.is_empty() {
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        id: Uuid,
+        data: PartitionData,
+        outcome: &mut Outcome,
+    ) -> Result<(), ClientError> {
+        if let Err(refusal) =
+            self.member.check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref())
+        {
+            outcome.unconfirmed = Some(refusal.into());
+        }
+        let place = (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
+        let Some(topic) = self.partitions.get(&place) else { return Ok(()) };
+        if let Err(refusal) = self.member.check(data.error_code, data.error_message.as_ref()) {
+            self.member.coordinator.client.forget_topic(topic);
+            outcome.failure =
+                outcome.failure.take().or_else(|| Some(refusal.into()).filter(|it| !passes(it)));
+        }
+        let invalid = |reason| ClientError::Records {
+            what: format!("records of {topic}-{}", place.1),
+            reason,
+        };
+        let (mut all, of) = (Vec::new(), (topic.clone(), place.1));
+        let first = data.acquired_records.first().and_then(|it| Offset::from_wire(it.first_offset));
+        if let (RecordData::Bytes(bytes), Some(first)) = (data.records, first) {
+            for batch in Batches::new(bytes) {
+                let batch = batch.map_err(|error| invalid(error.to_string()))?;
+                // The leader has left out the offsets of aborted transactions.
+                read_batch(
+                    &of,
+                    &batch,
+                    first,
+                    &mut Aborted::new(None),
+                    &self.member.options.limits,
+                    &mut all,
+                )
+                .map_err(invalid)?;
+            }
+        }
+        let mut all = all.into_iter().peekable();
+        for range in data.acquired_records {
+            let deliveries = range.delivery_count.unsigned_abs();
+            for offset in (range.first_offset..=range.last_offset).filter_map(Offset::from_wire) {
+                while all.next_if(|it| it.offset < offset).is_some() {}
+                match all.next_if(|it| it.offset == offset) {
+                    Some(record) => outcome.records.push(SharedRecord {
+                        record,
+                        deliveries,
+                        leader: self.node,
+                        place,
+                    }),
+                    None => self.gaps.entry(place).or_default().push((offset, GAP)),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// If this fails, the leader releases the records when the connection closes.
+    pub(super) async fn close(mut self) {
+        if !self.gaps.is_empty() {
+            self.exchange(Acks::new(), None).await;
+        }
+        if let Some((connection, _)) = &self.open {
+            let _ = connection.send(&self.acknowledgement(LAST_EPOCH)).await;
+        }
+    }
+}
+
+/// First offset, last offset and type of each run. Of two answers for a record the later counts.
+fn runs(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
+    all.reverse();
+    all.sort_by_key(|(offset, _)| *offset);
+    all.dedup_by_key(|(offset, _)| *offset);
+    let runs = all.chunk_by(|one, next| (one.0.next(), one.1) == *next);
+    let ends = |run: &[(Offset, i8)]| {
+        Some((run.first()?.0.to_wire(), run.last()?.0.to_wire(), run.first()?.1))
+    };
+    Vec::from_iter(runs.filter_map(ends)).into_iter()
+}
+
+fn by_topic<T>(
+    all: impl Iterator<Item = (Uuid, T)>,
+) -> std::collections::btree_map::IntoIter<Uuid, Vec<T>> {
+    let mut topics: BTreeMap<Uuid, Vec<T>> = BTreeMap::new();
+    all.for_each(|(id, one)| topics.entry(id).or_default().push(one));
+    topics.into_iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_in_any_order_become_runs() {
+        let all = [(3, 4), (0, 1), (2, 1), (1, 1), (7, 1), (4, 2), (3, 2)]
+            .map(|(at, kind)| (Offset(at), kind));
+        assert_eq!(Vec::from_iter(runs(all.to_vec())), [(0, 2, 1), (3, 4, 2), (7, 7, 1)]);
+    }
+}

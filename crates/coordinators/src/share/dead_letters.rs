@@ -1,0 +1,262 @@
+//! Writes the dead letters of a queue (KIP-1191), with the headers and into the partition that Kafka 4.4 chooses.
+//!
+//! A letter is written at least once: until its topic has committed it, the record stays archiving, also for the next
+//! leader. As in Kafka, a topic that is missing or refuses the letter does not hold up the queue.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_codec::{Few, RecordData, Str};
+use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_metadata::{ClusterImage, ConfigKind, ConfigResource};
+use ottla_metrics::{label, table};
+use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::{CreateTopicsRequest, ProduceRequest};
+use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits, NewRecord, Record};
+use ottla_share::DeadLetters;
+use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
+
+use super::{Queue, Queues};
+
+const ENABLED: &str = "errors.deadletterqueue.group.enable";
+const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+/// Bytes of the source that are read at a time.
+const READ_BYTES: usize = 256 << 10;
+
+/// Why letters are not written.
+enum Failure {
+    ForNow,
+    ForGood(String),
+}
+
+/// Where the letters of a queue go.
+#[derive(Clone)]
+struct Mailbox {
+    name: Str,
+    id: TopicId,
+    partition: PartitionIndex,
+    leader: NodeId,
+    bytes_max: usize,
+    copies: bool,
+}
+
+/// Writes one batch of the first letters that are due; returns the offset before which all of them are dealt with, or
+/// `None` if it must be tried again. `are_wanted` is false once the group no longer has dead letters.
+pub(super) async fn write(
+    queues: &Queues,
+    queue: &Arc<Queue>,
+    due: &[DeadLetters],
+    are_wanted: bool,
+) -> Option<Offset> {
+    let (group, mut end) = (&*queue.key.group, due.last()?.records.offsets.end);
+    if !are_wanted {
+        return Some(end);
+    }
+    let mut attempt = async || {
+        let mailbox = mailbox(queues, queue).await?;
+        let (source, to, letters) = (queue.clone(), mailbox.clone(), due.to_vec());
+        let now = queues.replicas.node.clock.wall().timestamp();
+        // The disk may have to read the records, and they may be compressed.
+        let batch = tokio::task::spawn_blocking(move || batch(&source, &to, &letters, now)).await;
+        let (bytes, batch_end) = batch.map_err(|_| Failure::ForNow)??;
+        end = batch_end;
+        send(queues, mailbox, bytes).await
+    };
+    let result = attempt().await;
+    let ranges = due.iter().map(|it| &it.records.offsets).filter(|it| it.start < end);
+    let records = ranges.map(|it| it.end.min(end).since(it.start)).sum();
+    match result {
+        Ok(()) => queues
+            .replicas
+            .node
+            .metrics
+            .meter(&table::DEAD_LETTERS, &label::ShareGroup { group }.pairs())
+            .mark(records),
+        Err(Failure::ForNow) => return None,
+        Err(Failure::ForGood(why)) => {
+            queues.meters.lost_letters.add(records);
+            let (partition, first) =
+                (queue.partition.topic_partition(), due.first()?.records.offsets.start);
+            tracing::warn!(group, %partition, %first, records, why, "records are archived without dead letters");
+        }
+    }
+    Some(end)
+}
+
+fn config<'a>(image: &'a ClusterImage, kind: ConfigKind, name: &str, key: &str) -> Option<&'a str> {
+    Some(image.configs().get(&ConfigResource { kind, name: name.into() })?.get(key)?.trim())
+}
+
+async fn mailbox(queues: &Queues, queue: &Queue) -> Result<Mailbox, Failure> {
+    let (node, group) = (&queues.replicas.node, &*queue.key.group);
+    let (image, broker) = (node.image.load_full(), node.config.load_full());
+    let is_on = |kind, name, key| {
+        config(&image, kind, name, key).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    };
+    let name =
+        config(&image, ConfigKind::Group, group, DEAD_LETTER_TOPIC).ok_or(Failure::ForNow)?;
+    let (prefix, refuse) = (&broker.shares.dead_letter_prefix, |why| Err(Failure::ForGood(why)));
+    if !name.starts_with(prefix) || name.starts_with("__") {
+        return refuse(format!("{DEAD_LETTER_TOPIC} is {name}, and must begin with {prefix}"));
+    }
+    let Some(topic) = image.topic(name) else {
+        return match broker.shares.creates_dead_letter_topics {
+            true => Err(create(queues, name).await),
+            false => refuse(format!("topic {name} does not exist; create it with {ENABLED}=true")),
+        };
+    };
+    if !is_on(ConfigKind::Topic, name, ENABLED) {
+        return refuse(format!("topic {name} needs {ENABLED}=true"));
+    }
+    let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    let partition =
+        PartitionIndex(queue.key.partition.0.checked_rem(partitions).ok_or(Failure::ForNow)?);
+    let own_max =
+        config(&image, ConfigKind::Topic, name, "max.message.bytes").and_then(|it| it.parse().ok());
+    Ok(Mailbox {
+        name: Str::from(name),
+        id: topic.id,
+        partition,
+        leader: topic.partitions.get(&partition).and_then(|it| it.leader).ok_or(Failure::ForNow)?,
+        bytes_max: own_max.unwrap_or_else(|| {
+            usize::try_from(broker.topic_defaults.message_bytes_max).unwrap_or(usize::MAX)
+        }),
+        copies: is_on(ConfigKind::Group, group, COPIES),
+    })
+}
+
+/// The letters wait until the new topic is in the metadata.
+async fn create(queues: &Queues, name: &str) -> Failure {
+    let enabled = CreatableTopicConfig {
+        name: Str::from_static(ENABLED),
+        value: Some(Str::from_static("true")),
+    };
+    let topic = CreatableTopic {
+        name: Str::from(name),
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: vec![enabled],
+        ..Default::default()
+    };
+    let request =
+        CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+    let answer =
+        queues.forwarder.send(&request).await.ok().and_then(|it| it.topics.into_iter().next());
+    match answer.and_then(|it| ErrorCode::from_code(it.error_code)) {
+        None | Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Failure::ForNow,
+        Some(code) if code.retriable() => Failure::ForNow,
+        Some(code) => Failure::ForGood(format!("topic {name} cannot be created: {code}")),
+    }
+}
+
+/// As many letters as fit, and the offset after the last. A record that is too large or gone gets one without its content.
+fn batch(
+    queue: &Queue,
+    to: &Mailbox,
+    due: &[DeadLetters],
+    now: Timestamp,
+) -> Result<(Bytes, Offset), Failure> {
+    let (mut builder, mut end) = (BatchBuilder::new(Compression::None), Offset::ZERO);
+    let (mut source, partition) = (Source::default(), queue.key.partition.to_string());
+    let all = due.iter().flat_map(|it| {
+        (it.records.offsets.start.0..it.records.offsets.end.0).map(move |at| (Offset(at), it))
+    });
+    for (offset, letters) in all {
+        let (at, deliveries) = (offset.to_string(), letters.records.deliveries.to_string());
+        let cause = if letters.are_rejected {
+            "Offset rejected by client."
+        } else {
+            "Offset delivery count exceeded the threshold."
+        };
+        let headers = [
+            ("__dlq.errors.topic", queue.partition.topic().as_str()),
+            ("__dlq.errors.partition", &partition),
+            ("__dlq.errors.offset", &at),
+            ("__dlq.errors.group", &queue.key.group),
+            ("__dlq.errors.delivery.count", &deliveries),
+            ("__dlq.errors.message", cause),
+        ]
+        .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+        let original = if to.copies { source.record(queue, offset)? } else { None };
+        let (key, value) =
+            original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
+        let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
+        if to.bytes_max < builder.uncompressed_len() + letter.encoded_len(builder.count(), 0) {
+            if 0 < builder.count() {
+                break;
+            }
+            (letter.key, letter.value) = (None, None);
+        }
+        builder.push(&letter);
+        end = offset.next();
+    }
+    Ok((builder.build().map_err(|error| Failure::ForGood(error.to_string()))?, end))
+}
+
+/// The records of one batch of the queue's partition, and the batches after it.
+#[derive(Default)]
+struct Source {
+    records: Vec<Record>,
+    end: Offset,
+    bytes: Bytes,
+}
+
+impl Source {
+    /// Offsets must be asked for in rising order.
+    fn record(&mut self, queue: &Queue, offset: Offset) -> Result<Option<&Record>, Failure> {
+        if self.end <= offset {
+            let find = |bytes: &Bytes| {
+                Batches::new(bytes.clone()).flatten().find(|it| offset < it.header().next_offset())
+            };
+            let mut found = find(&self.bytes);
+            if found.is_none() {
+                self.bytes = queue
+                    .partition
+                    .read_committed_bytes(offset, READ_BYTES)
+                    .map_err(|_| Failure::ForNow)?;
+                found = find(&self.bytes);
+            }
+            let Some(batch) = found else { return Ok(None) };
+            self.end = batch.header().next_offset();
+            self.records = batch
+                .records(&DecompressLimits::default())
+                .into_iter()
+                .flatten()
+                .map_while(Result::ok)
+                .collect();
+        }
+        Ok(self
+            .records
+            .binary_search_by_key(&offset, |it| it.offset)
+            .ok()
+            .and_then(|at| self.records.get(at)))
+    }
+}
+
+async fn send(queues: &Queues, to: Mailbox, batch: Bytes) -> Result<(), Failure> {
+    let partition_data = Few::from_buf([PartitionProduceData {
+        index: to.partition.to_wire(),
+        records: Some(RecordData::Bytes(batch)),
+    }]);
+    let topic = TopicProduceData { name: to.name.clone(), topic_id: to.id.0, partition_data };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 10_000,
+        topic_data: Few::from_buf([topic]),
+        ..Default::default()
+    };
+    let response =
+        queues.letter_links.send(to.leader, &request).await.map_err(|_| Failure::ForNow)?;
+    let result = response
+        .responses
+        .iter()
+        .flat_map(|it| &it.partition_responses)
+        .next()
+        .ok_or(Failure::ForNow)?;
+    match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code if code.retriable() && code != ErrorCode::CorruptMessage => Err(Failure::ForNow),
+        code => Err(Failure::ForGood(format!("topic {} refuses them: {code}", to.name))),
+    }
+}

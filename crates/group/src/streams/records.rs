@@ -1,0 +1,129 @@
+//! Kafka's six records of a streams group.
+
+use bytes::Bytes;
+use ottla_codec::{DecodeError, Reader};
+
+use super::Change;
+use super::current::{Current, Held, Progress};
+use crate::api::{Record, Task, TaskRole, Tasks};
+use crate::generated::{
+    StreamsGroupCurrentMemberAssignmentValue as CurrentValue,
+    StreamsGroupTargetAssignmentMemberValue as TargetValue,
+    streams_group_current_member_assignment_value as current,
+    streams_group_target_assignment_member_value as target,
+};
+use crate::names::{Epoch, GroupId, MemberId};
+use crate::records::{key_of, read_owned, value_of};
+
+pub(crate) const METADATA: i16 = 17;
+pub(crate) const MEMBER: i16 = 19;
+const TARGET_EPOCH: i16 = 20;
+const TARGET: i16 = 21;
+const CURRENT: i16 = 22;
+pub(crate) const TOPOLOGY: i16 = 23;
+
+pub(super) fn write(group: &GroupId, change: &Change) -> Record {
+    let (id, member, value) = match change {
+        Change::Metadata(new) => (METADATA, None, new.as_ref().map(value_of)),
+        Change::Topology(new) => (TOPOLOGY, None, new.as_ref().map(value_of)),
+        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(value_of)),
+        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(value_of)),
+        Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(write_target)),
+        Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(write_current)),
+    };
+    Record { key: key_of(id, group, member), value }
+}
+
+fn write_target(tasks: &Tasks) -> Bytes {
+    let ids = |(subtopology_id, partitions)| target::TaskIds { subtopology_id, partitions };
+    let [active_tasks, standby_tasks, warmup_tasks] =
+        TaskRole::ALL.map(|role| role.among(tasks).into_iter().map(ids).collect());
+    value_of(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
+}
+
+fn write_current(it: &Current) -> Bytes {
+    let [active_tasks, standby_tasks, warmup_tasks] = write_held(&it.assigned);
+    let [active, standby, warmup] = write_held(&it.revoking);
+    value_of(&CurrentValue {
+        member_epoch: it.epoch.0,
+        previous_member_epoch: it.previous.0,
+        state: it.progress as i8,
+        active_tasks,
+        standby_tasks,
+        warmup_tasks,
+        active_tasks_pending_revocation: active,
+        standby_tasks_pending_revocation: standby,
+        warmup_tasks_pending_revocation: warmup,
+    })
+}
+
+fn write_held(held: &Held) -> [Vec<current::TaskIds>; 3] {
+    TaskRole::ALL.map(|role| {
+        let all = role.among(held.keys()).into_iter().map(|(subtopology_id, partitions)| {
+            let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);
+            let assignment_epochs = Some(epochs.collect()).filter(|_| role == TaskRole::Active);
+            current::TaskIds { subtopology_id, partitions, assignment_epochs }
+        });
+        all.collect()
+    })
+}
+
+/// Reads a record whose id is [`METADATA`] or from [`MEMBER`] to [`TOPOLOGY`]; `key` is after the id.
+pub(crate) fn read(
+    id: i16,
+    key: &mut Reader,
+    value: Option<&Bytes>,
+) -> Result<(GroupId, Change), DecodeError> {
+    let group = GroupId::from(&*key.string("group")?);
+    let mut member = || key.string("member").map(|member| MemberId::from(&*member));
+    let change = match id {
+        METADATA => Change::Metadata(read_owned(value)?),
+        MEMBER => Change::Member(member()?, read_owned(value)?),
+        TARGET_EPOCH => Change::TargetEpoch(read_owned(value)?),
+        TARGET => Change::Target(member()?, read_owned(value)?.map(read_target)),
+        CURRENT => Change::Current(member()?, read_owned(value)?.map(read_current)),
+        _ => Change::Topology(read_owned(value)?),
+    };
+    Ok((group, change))
+}
+
+fn read_target(it: TargetValue) -> Tasks {
+    let mut tasks = Tasks::new();
+    let lists = [it.active_tasks, it.standby_tasks, it.warmup_tasks];
+    for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
+        tasks.extend(list.iter().flat_map(|ids| role.of(&ids.subtopology_id, &ids.partitions)));
+    }
+    tasks
+}
+
+fn read_current(it: CurrentValue) -> Current {
+    let epoch = Epoch(it.member_epoch);
+    let held = |lists: [Vec<current::TaskIds>; 3]| {
+        let mut held = Held::new();
+        for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
+            for ids in list {
+                // Records of Kafka 4.1 have no epochs.
+                let mut epochs = ids.assignment_epochs.into_iter().flatten().map(Epoch);
+                let since = |task: (TaskRole, Task)| (task, epochs.next().unwrap_or(epoch));
+                held.extend(role.of(&ids.subtopology_id, &ids.partitions).map(since));
+            }
+        }
+        held
+    };
+    Current {
+        epoch,
+        previous: Epoch(it.previous_member_epoch),
+        // A state of a later Kafka is decided again.
+        progress: match it.state {
+            1 => Progress::Stable,
+            2 => Progress::Unrevoked,
+            _ => Progress::Unreleased,
+        },
+        assigned: held([it.active_tasks, it.standby_tasks, it.warmup_tasks]),
+        revoking: held([
+            it.active_tasks_pending_revocation,
+            it.standby_tasks_pending_revocation,
+            it.warmup_tasks_pending_revocation,
+        ]),
+    }
+}

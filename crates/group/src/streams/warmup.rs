@@ -1,0 +1,95 @@
+//! Warm-up tasks: a task with state stays with its member until the one that it moves to has caught up.
+//!
+//! That takes members that tell how far their copies are, as Kafka Streams does since 4.4. What they tell is not stored.
+
+use std::collections::BTreeMap;
+
+use super::StreamsGroup;
+use super::topology::Layout;
+use crate::api::{Task, TaskOffsets, TaskRole, Tasks};
+use crate::config::StreamsSettings;
+use crate::names::MemberId;
+
+impl StreamsGroup {
+    /// Takes what has changed of a member's offsets; those of tasks that the topology lacks are left out.
+    pub(super) fn note_offsets(&mut self, id: &MemberId, told: &TaskOffsets, layout: &Layout) {
+        let own = |all: &BTreeMap<Task, i64>| {
+            let known = all.iter().filter_map(|(task, offset)| {
+                let (subtopology, (count, _)) = layout.tasks.get_key_value(&task.subtopology)?;
+                let task = Task { subtopology: subtopology.clone(), partition: task.partition };
+                (0..*count).contains(&task.partition).then_some((task, *offset))
+            });
+            known.collect()
+        };
+        let known = self.offsets.entry(id.clone()).or_default();
+        known.reached = told.reached.as_ref().map(own).or_else(|| known.reached.take());
+        known.ends = told.ends.as_ref().map(own).or_else(|| known.ends.take());
+    }
+
+    fn is_warm(&self, id: &MemberId, task: &Task, settings: &StreamsSettings) -> bool {
+        let lag = |it: &TaskOffsets| {
+            let (reached, end) = (it.reached.as_ref()?.get(task)?, it.ends.as_ref()?.get(task)?);
+            Some(end.saturating_sub(*reached))
+        };
+        self.offsets.get(id).and_then(lag).is_some_and(|lag| lag <= settings.recovery_lag)
+    }
+
+    /// Whether the member is ready to take over a task, and no new target is on its way.
+    pub(super) fn has_caught_up(&self, id: &MemberId, settings: &StreamsSettings) -> bool {
+        let mut warming =
+            self.targets.get(id).into_iter().flatten().filter(|it| it.0 == TaskRole::Warmup);
+        self.epoch() <= self.assignment_epoch()
+            && warming.any(|(_, task)| self.is_warm(id, task, settings))
+    }
+
+    /// Leaves tasks where they are that `targets` moves to a process without their state. Only so many of them are warmed
+    /// up at a time, first those that already are.
+    pub(super) fn hold_back(
+        &self,
+        targets: &mut BTreeMap<MemberId, Tasks>,
+        layout: &Layout,
+        settings: &StreamsSettings,
+    ) {
+        let (before, process) = (active(&self.targets), |id: &MemberId| self.process_of(id));
+        let mut moves = Vec::new();
+        for (task, to) in active(targets) {
+            let Some(from) = before.get(&task).filter(|from| process(from) != process(&to)) else {
+                continue;
+            };
+            let is_warming = self
+                .targets
+                .get(&to)
+                .is_some_and(|it| it.contains(&(TaskRole::Warmup, task.clone())));
+            let has_state = layout.tasks.get(&task.subtopology).is_some_and(|it| it.1);
+            let tells = is_warming || self.offsets.contains_key(&to);
+            if has_state
+                && tells
+                && targets.contains_key(from)
+                && !self.is_warm(&to, &task, settings)
+            {
+                moves.push((!is_warming, task, from, to));
+            }
+        }
+        moves.sort();
+        let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        self.members.keys().for_each(|id| threads.entry(process(id)).or_default().push(id));
+        for (place, (_, task, from, to)) in moves.into_iter().enumerate() {
+            let mut change = |id: &MemberId, old, new: Option<TaskRole>| {
+                let Some(tasks) = targets.get_mut(id) else { return };
+                tasks.remove(&(old, task.clone()));
+                tasks.extend(new.map(|role| (role, task.clone())));
+            };
+            change(&to, TaskRole::Active, (place < settings.warmups).then_some(TaskRole::Warmup));
+            for thread in threads.get(&process(from)).into_iter().flatten() {
+                change(thread, TaskRole::Standby, (*thread == from).then_some(TaskRole::Active));
+            }
+        }
+    }
+}
+
+fn active(targets: &BTreeMap<MemberId, Tasks>) -> BTreeMap<Task, MemberId> {
+    let all = targets.iter().flat_map(|(id, tasks)| tasks.iter().map(move |task| (task, id)));
+    all.filter(|(it, _)| it.0 == TaskRole::Active)
+        .map(|(it, id)| (it.1.clone(), id.clone()))
+        .collect()
+}

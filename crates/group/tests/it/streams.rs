@@ -1,0 +1,338 @@
+//! Streams groups with members that behave as Kafka's client does, while answers are lost, appends fail, and coordinators
+//! and members die. Single answers are compared with Kafka's in the conformance tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_codec::Str;
+use ottla_group::generated::StreamsGroupTopologyValue as Topology;
+use ottla_group::generated::streams_group_topology_value::{Subtopology, TopicInfo};
+use ottla_group::{
+    DescribedStreamsGroup, Epoch, GroupConfig, GroupError, Request, Response, StreamsHeartbeat,
+    StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
+};
+use ottla_testkit::{Random, Replay, cases, seed};
+
+use crate::driven::Driven;
+
+/// A count by another key: `t`, then a repartition topic, with a changelog.
+fn topology() -> Topology {
+    let topic = |name: &str| vec![TopicInfo { name: Str::from(name), ..Default::default() }];
+    let first = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["t".into()],
+        repartition_sink_topics: vec!["r".into()],
+        ..Default::default()
+    };
+    let second = Subtopology {
+        subtopology_id: "1".into(),
+        repartition_source_topics: topic("r"),
+        state_changelog_topics: topic("c"),
+        ..Default::default()
+    };
+    Topology { epoch: 0, subtopologies: vec![first, second] }
+}
+
+#[derive(Clone, Default)]
+struct Member {
+    process: u64,
+    epoch: Epoch,
+    owned: Tasks,
+    /// What it was told to have, and will some time.
+    given: Tasks,
+    /// The tasks whose state it has, if it tells that.
+    restored: Option<BTreeSet<Task>>,
+}
+
+impl Member {
+    fn new(process: u64, tells: bool) -> Self {
+        Self { process, restored: tells.then(BTreeSet::new), ..Self::default() }
+    }
+
+    fn catch_up(&mut self) {
+        self.owned = self.given.clone();
+        self.restored
+            .iter_mut()
+            .for_each(|all| all.extend(self.owned.iter().map(|it| it.1.clone())));
+    }
+
+    fn offsets(&self) -> Option<TaskOffsets> {
+        let restored = self.restored.as_ref()?;
+        let sums = |of: &dyn Fn(&Task) -> i64| {
+            Some(self.owned.iter().map(|it| (it.1.clone(), of(&it.1))).collect())
+        };
+        Some(TaskOffsets {
+            reached: sums(&|task| if restored.contains(task) { 45_000 } else { 0 }),
+            ends: sums(&|_| 50_000),
+        })
+    }
+}
+
+struct World {
+    it: Driven,
+    members: BTreeMap<u64, Member>,
+}
+
+impl World {
+    fn new(partitions: u32, standbys: usize) -> Self {
+        let mut config = GroupConfig::default();
+        config.streams.standbys = standbys;
+        let mut it = Driven::new(config);
+        it.set_topic("t", partitions);
+        Self { it, members: BTreeMap::new() }
+    }
+
+    fn ask(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {
+        let Response::Streams(result) = self.it.handle(Request::Streams("g".into(), request))
+        else {
+            panic!("another answer")
+        };
+        result.map_err(|refused| refused.error)
+    }
+
+    fn described(&mut self) -> Option<Box<DescribedStreamsGroup>> {
+        let StreamsResponse::Described(group) = self.ask(StreamsRequest::Describe).ok()? else {
+            panic!("another answer")
+        };
+        Some(group)
+    }
+
+    fn send(
+        &mut self,
+        id: u64,
+        member: &Member,
+        topology: Topology,
+    ) -> Result<StreamsResponse, GroupError> {
+        self.ask(StreamsRequest::Heartbeat(Box::new(StreamsHeartbeat {
+            member: id.to_string().as_str().into(),
+            epoch: member.epoch,
+            rebalance_timeout_ms: Some(30_000),
+            topology: Some(topology).filter(|_| member.epoch == Epoch(0)),
+            owned: Some(member.owned.clone()),
+            offsets: member.offsets(),
+            process: Some(member.process.to_string().into()),
+            ..Default::default()
+        })))
+    }
+
+    fn beat(&mut self, id: u64, is_lost: bool) {
+        let mut member = self.members[&id].clone();
+        match self.send(id, &member, topology()) {
+            _ if is_lost => {}
+            Ok(StreamsResponse::Heartbeat(answer)) => {
+                for topic in &answer.missing_topics {
+                    self.it.set_topic(&topic.name, topic.partitions.unsigned_abs());
+                }
+                (member.epoch, member.given) = (answer.epoch, answer.tasks.unwrap_or(member.given));
+                // It takes new tasks at once, and gives old ones up in its own time.
+                member.owned.extend(member.given.iter().cloned());
+            }
+            Err(GroupError::CoordinatorNotAvailable) => {}
+            Err(GroupError::FencedMemberEpoch | GroupError::UnknownMemberId) => {
+                member = Member::new(member.process, member.restored.is_some());
+            }
+            other => panic!("{other:?}"),
+        }
+        self.members.insert(id, member);
+    }
+
+    fn leave(&mut self, id: u64) {
+        let member = Member { epoch: Epoch::LEFT, ..self.members.remove(&id).expect("a member") };
+        let _ = self.send(id, &member, topology());
+    }
+
+    /// A member that the coordinator has removed may go on, but its commits are refused.
+    fn check_holders(&mut self) {
+        let known = self.described().map(|it| it.members).unwrap_or_default();
+        let (mut active, mut homes) = (BTreeSet::new(), BTreeMap::new());
+        for (id, member) in &self.members {
+            if !known.iter().any(|it| it.member.as_str() == id.to_string()) {
+                continue;
+            }
+            for (role, task) in &member.owned {
+                assert!(
+                    *role != TaskRole::Active || active.insert(task),
+                    "{task:?} is active twice"
+                );
+                assert_eq!(
+                    *homes.entry((task, member.process)).or_insert(id),
+                    id,
+                    "{task:?} is twice in a process"
+                );
+            }
+        }
+    }
+
+    fn round(&mut self) {
+        self.it.pass(1000);
+        for id in Vec::from_iter(self.members.keys().copied()) {
+            self.members.entry(id).and_modify(Member::catch_up);
+            self.beat(id, false);
+        }
+    }
+
+    /// Returns the number of active tasks once the group is stable with just these members.
+    fn settle(&mut self) -> usize {
+        let is_stable = (0..100).any(|_| {
+            self.round();
+            self.described().is_some_and(|it| {
+                it.state == "Stable"
+                    && it.members.len() == self.members.len()
+                    && it
+                        .members
+                        .iter()
+                        .flat_map(|it| &it.target)
+                        .all(|it| it.0 != TaskRole::Warmup)
+            })
+        });
+        assert!(is_stable, "{:?}", self.described());
+        self.members.values().flat_map(|it| &it.owned).filter(|it| it.0 == TaskRole::Active).count()
+    }
+}
+
+#[test]
+fn no_task_is_active_twice_and_all_are_in_the_end() {
+    let first = seed(1);
+    for seed in first..first + cases(100) {
+        let _again = Replay::with(format!(
+            "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-group --test it streams"
+        ));
+        let (mut random, mut world) = (Random::new(seed), World::new(4, 1));
+        world.members.insert(0, Member::default());
+        world.beat(0, false);
+        for step in 1..400 {
+            let ids = Vec::from_iter(world.members.keys().copied());
+            let (id, before) = (*random.choose(&ids), world.described());
+            world.it.fails = random.once_in(15);
+            match random.below(100) {
+                0..5 => drop(
+                    world.members.insert(step, Member::new(random.below(3), !random.once_in(4))),
+                ),
+                5..7 if 1 < ids.len() => world.leave(id),
+                7 if 1 < ids.len() => drop(world.members.remove(&id)),
+                8..20 => world.it.pass(random.below(4000)),
+                20..40 => {
+                    _ = world.members.entry(id).and_modify(Member::catch_up);
+                }
+                40..42 => {
+                    world.it = world.it.successor();
+                    assert_eq!(world.described(), before, "the records say something else");
+                }
+                _ => world.beat(id, random.once_in(10)),
+            }
+            if std::mem::take(&mut world.it.fails) {
+                assert_eq!(world.described(), before, "a failed append has changed the group");
+            }
+            world.check_holders();
+        }
+        assert_eq!(world.settle(), 8);
+        let most = 8_usize.div_ceil(world.members.len());
+        assert!(
+            world.members.values().all(|it| it
+                .owned
+                .iter()
+                .filter(|it| it.0 == TaskRole::Active)
+                .count()
+                <= most)
+        );
+    }
+}
+
+#[test]
+fn ten_thousand_members_join_and_leave() {
+    let mut world = World::new(6000, 1);
+    world
+        .members
+        .extend((0..10_000).map(|id| (id, Member { process: id / 8, ..Member::default() })));
+    assert_eq!(world.settle(), 12_000);
+    (0..10_000).step_by(2).for_each(|id| world.leave(id));
+    assert_eq!(world.settle(), 12_000);
+    (1..10_000).step_by(2).for_each(|id| world.leave(id));
+    assert_eq!(world.it.shard.stats().timers, 1, "only retention is left");
+    assert_eq!(world.it.delete(), Some(Ok(())));
+    world.it = world.it.successor();
+    assert_eq!(world.described(), None);
+}
+
+#[test]
+fn tasks_with_state_move_once_their_new_member_has_caught_up() {
+    let mut world = World::new(8, 0);
+    world.members.insert(0, Member::new(0, true));
+    world.settle();
+    world.members.insert(1, Member::new(1, true));
+    let new = |world: &World| {
+        TaskRole::ALL.map(|role| Vec::from_iter(role.among(&world.members[&1].given)).len())
+    };
+    for _ in 0..10 {
+        world.it.pass(1000);
+        world.members.entry(0).and_modify(Member::catch_up);
+        (0..2).for_each(|id| world.beat(id, false));
+    }
+    let warming = TaskRole::Warmup.among(&world.members[&1].given);
+    assert_eq!(
+        (new(&world), &warming[&Str::from("1")][..]),
+        ([1, 0, 1], &[4, 5][..]),
+        "only tasks without state have moved"
+    );
+    assert_eq!((world.settle(), new(&world), world.members[&1].owned.len()), (16, [2, 0, 0], 8));
+}
+
+#[test]
+fn a_member_that_keeps_its_tasks_too_long_is_removed() {
+    let mut world = World::new(2, 0);
+    world.members.insert(0, Member::default());
+    assert_eq!(world.settle(), 4);
+    world.members.insert(1, Member::default());
+    for _ in 0..35 {
+        world.it.pass(1000);
+        world.beat(1, false);
+        let _ = world.send(0, &world.members[&0].clone(), topology());
+    }
+    assert_eq!(
+        (world.described().map(|it| it.members.len()), world.members[&1].owned.len()),
+        (Some(1), 4)
+    );
+}
+
+#[test]
+fn only_a_group_without_members_takes_another_topology() {
+    let (mut world, new) = (World::new(2, 0), Member::default());
+    world.members.insert(0, Member::default());
+    world.settle();
+    let mut other = topology();
+    other.subtopologies.truncate(1);
+    assert!(matches!(world.send(1, &new, other.clone()), Ok(StreamsResponse::InvalidRequest(_))));
+    world.leave(0);
+    other.epoch = 1;
+    assert!(matches!(world.send(1, &new, other.clone()), Ok(StreamsResponse::Heartbeat(_))));
+    let Ok(StreamsResponse::Heartbeat(old)) = world.send(2, &new, topology()) else {
+        panic!("refused")
+    };
+    assert_eq!(old.status[0].0, ottla_group::StreamsStatus::StaleTopology);
+    assert_eq!(world.described().map(|it| it.topology), Some(other));
+}
+
+#[test]
+fn topologies_that_cannot_run_leave_no_group() {
+    let changes: [fn(&mut Topology); 7] = [
+        |it| it.epoch = -1,
+        |it| it.subtopologies[0].source_topics.clear(),
+        |it| it.subtopologies[0].repartition_sink_topics.clear(),
+        |it| it.subtopologies[1].subtopology_id = "0".into(),
+        |it| it.subtopologies[1].repartition_source_topics[0].partitions = i32::MAX,
+        |it| {
+            it.subtopologies[1].copartition_groups =
+                vec![ottla_group::generated::streams_group_topology_value::CopartitionGroup {
+                    source_topics: vec![-1],
+                    ..Default::default()
+                }]
+        },
+        |it| it.subtopologies = vec![Subtopology::default(); 2001],
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let (mut world, mut wrong) = (World::new(2, 0), topology());
+        change(&mut wrong);
+        let answer = world.send(0, &Member::default(), wrong);
+        assert!(matches!(answer, Ok(StreamsResponse::InvalidTopology(_))), "{number}: {answer:?}");
+        assert_eq!((world.described(), world.it.log.len()), (None, 0));
+    }
+}

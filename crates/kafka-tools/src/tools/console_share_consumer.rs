@@ -1,0 +1,152 @@
+//! `kafka-console-share-consumer`: prints the records of a queue, and answers for each once it is printed.
+
+use std::time::Duration;
+
+use ottla_client::{Acknowledgement, Client, ShareConsumer};
+use ottla_console::Signals;
+use tokio::time::{Instant, timeout};
+
+use super::console_consumer::formatter::Formatter;
+use super::console_consumer::{CLOSE_MAX_LATE, PATIENCE, formatter, group, passed, properties};
+use crate::connect::{Properties, client_and_settings};
+use crate::early_exit::{EarlyExit, ToolResult};
+use crate::help_or_version;
+use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::output::{print_bytes, print_error, print_line};
+
+/// Its options.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    with_argument(
+        "bootstrap-server",
+        "String: server to connect to",
+        "REQUIRED: where the cluster is.",
+    ),
+    with_argument("topic", "String: topic", "The topic."),
+    with_argument(
+        "group",
+        "String: share group id",
+        "The group; console-share-consumer if not said.",
+    ),
+    flag("reject", "Reject the records instead of accepting them."),
+    flag("release", "Release them, so that they come again."),
+    flag("reject-message-on-error", "Reject a record that cannot be printed, and go on."),
+    with_argument("max-messages", "Integer: num_messages", "End after so many records."),
+    with_argument("timeout-ms", "Integer: timeout_ms", "End when no record has come for so long."),
+    with_argument("command-property", "String: consumer_prop", "A setting of the consumer."),
+    with_argument(
+        "consumer-property",
+        "String: consumer_prop",
+        "(Deprecated) as --command-property.",
+    ),
+    with_argument("command-config", "String: config file", "A file with settings of the consumer."),
+    with_argument("consumer-config", "String: config file", "(Deprecated) as --command-config."),
+    with_argument("formatter", "String: class", "The class that prints; only Kafka's own."),
+    with_argument(
+        "formatter-property",
+        "String: prop",
+        "A setting of the formatter, such as print.delivery=true.",
+    ),
+    with_argument("property", "String: prop", "(Deprecated) as --formatter-property."),
+    with_argument(
+        "formatter-config",
+        "String: config file",
+        "A file with settings of the formatter.",
+    ),
+    with_argument(
+        "key-deserializer",
+        "String: deserializer for keys",
+        "The class that reads keys.",
+    ),
+    with_argument(
+        "value-deserializer",
+        "String: deserializer for values",
+        "The class that reads values.",
+    ),
+    flag("enable-systest-events", "Say when it ends, for Kafka's system tests."),
+];
+
+/// Runs the tool.
+pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
+    help_or_version(
+        &options,
+        "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
+    )?;
+    let usage = |text: &str| EarlyExit::Usage(text.to_owned());
+    let topic = options.one("topic")?.ok_or_else(|| usage("--topic is a required argument"))?;
+    options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
+    if options.count(&["reject", "release"]) == 2 {
+        return Err(usage("At most one of --reject and --release may be specified."));
+    }
+    let mut properties = properties(&options, "consumer-config")?;
+    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
+    let group = group(&options, &properties, false)?.unwrap_or_else(|| NAME.to_owned());
+    let formatter = formatter(&options)?;
+    let (mut member, mut count) = (join(&properties, NAME, &group, topic)?.1, 0);
+    let done = consume(&mut member, &options, &formatter, &mut count).await;
+    if !matches!(timeout(CLOSE_MAX_LATE, member.close()).await, Ok(Ok(()))) {
+        print_error("WARN some records may come again: their acknowledgements were not confirmed");
+    }
+    print_error(&format!("Processed a total of {count} messages"));
+    if options.has("enable-systest-events") {
+        print_line("shutdown_complete");
+    }
+    done
+}
+
+const NAME: &str = "console-share-consumer";
+
+pub(super) fn join(
+    properties: &Properties,
+    client_id: &str,
+    group: &str,
+    topic: &str,
+) -> ToolResult<(Client, ShareConsumer)> {
+    let (client, settings) = client_and_settings(properties, client_id)?;
+    Ok((client.clone(), ShareConsumer::new(client, group, vec![topic.to_owned()], settings.share)))
+}
+
+async fn consume(
+    member: &mut ShareConsumer,
+    options: &Options,
+    formatter: &Formatter,
+    count: &mut u64,
+) -> ToolResult<()> {
+    let limit = |name| {
+        Ok::<_, EarlyExit>(options.number::<i32>(name)?.and_then(|it| u64::try_from(it).ok()))
+    };
+    let (most, patience) = (
+        limit("max-messages")?.unwrap_or(u64::MAX),
+        limit("timeout-ms")?.map(Duration::from_millis),
+    );
+    let answer = match options.any_of(&["reject", "release"]) {
+        Some("reject") => Acknowledgement::Reject,
+        Some(_) => Acknowledgement::Release,
+        None => Acknowledgement::Accept,
+    };
+    let (mut signals, mut last) = (Signals::new()?, Instant::now());
+    while *count < most {
+        let records = tokio::select! {
+            biased;
+            records = member.poll(PATIENCE) => records?,
+            () = passed(patience.map(|it| last + it)) => break,
+            code = signals.next() => return Err(EarlyExit::signal(code)),
+        };
+        for it in records.iter().take(usize::try_from(most - *count).unwrap_or(usize::MAX)) {
+            (last, *count) = (Instant::now(), *count + 1);
+            let mut line = Vec::new();
+            match formatter.write(&it.record, Some(it.deliveries), &mut line) {
+                Ok(()) if print_bytes(&line) => member.acknowledge(it, answer),
+                Ok(()) => {
+                    print_error("Unable to write to standard out, closing consumer.");
+                    return Ok(());
+                }
+                Err(_) if options.has("reject-message-on-error") => {
+                    member.acknowledge(it, Acknowledgement::Reject)
+                }
+                Err(exit) => return Err(exit),
+            }
+        }
+    }
+    Ok(())
+}

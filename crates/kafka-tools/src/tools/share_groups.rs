@@ -1,0 +1,289 @@
+//! `kafka-share-groups`: list, describe, delete, start offsets. Like Kafka's tool it exits with 0 after an error of the broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Admin, GroupDescription, GroupMember};
+use ottla_types::ErrorCode;
+
+use super::consumer_groups::{
+    ILLEGAL, at_most_one, available, check_describe, connect, error, of_runtime, reset,
+};
+use super::group_kinds::{Kind, padded, shown, widest};
+use crate::early_exit::{EarlyExit, ToolResult, option_exception};
+use crate::help_or_version;
+use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::output::{print_error, print_line};
+
+/// Its options.
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
+    with_argument("group", "share group", "The group; may be given several times."),
+    flag("all-groups", "All groups."),
+    flag("list", "List the groups."),
+    flag("describe", "Show groups and how far behind they are."),
+    flag("delete", "Delete groups without members."),
+    flag("reset-offsets", "Set the offsets of a group without members."),
+    flag("delete-offsets", "Delete offsets of a group."),
+    with_argument("timeout", "timeout (ms)", "How long each call may take; 30000 if not said."),
+    with_argument(
+        "command-config",
+        "command config property file",
+        "A file with settings of the client.",
+    ),
+    flag("dry-run", "With --reset-offsets: only show what would be set."),
+    flag("execute", "With --reset-offsets: set the offsets."),
+    with_argument("to-datetime", "datetime", "To a time: YYYY-MM-DDThh:mm:ss.sss"),
+    flag("to-earliest", "To the earliest offset."),
+    flag("to-latest", "To the latest offset."),
+    flag("members", "With --describe: the members."),
+    flag("offsets", "With --describe: the offsets, as without it."),
+    flag("verbose", "With --describe: more of it."),
+    OptionSpec {
+        name: "state",
+        argument: Argument::Optional("String"),
+        about: "With --describe the state; with --list the states, or only groups in some.",
+    },
+    with_argument("topic", "topic", "A topic; with --reset-offsets also topic:0,1."),
+    flag("all-topics", "All topics that the group has offsets in."),
+];
+
+const KIND: Kind =
+    Kind { name: "share", states: &["Stable", "Dead", "Empty"], other: "is not a share group" };
+const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+const SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
+
+/// Runs the tool.
+pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
+    let options = Options::parse(OPTIONS, arguments).and_then(available);
+    let options = options.map_err(|text| option_exception(&text))?;
+    help_or_version(&options, "This tool helps to list, describe, reset and delete share groups.")?;
+    check(&options).map_err(EarlyExit::Usage)?;
+    match act(&options).await {
+        Err(EarlyExit::Exception { class, message }) if class == ILLEGAL => {
+            Err(EarlyExit::Usage(message))
+        }
+        Err(EarlyExit::Exception { message, .. }) => {
+            error(&format!("Executing share group command failed due to {message}"));
+            Ok(())
+        }
+        done => done,
+    }
+}
+
+fn check(options: &Options) -> Result<(), String> {
+    options.require(&["bootstrap-server"])?;
+    let (has, count) = (|name| options.has(name), |names: &[&str]| options.count(names));
+    if has("describe") {
+        check_describe(options)?;
+    }
+    let (deletes, resets) = (has("delete"), has("reset-offsets"));
+    let complaints = [
+        (
+            deletes && count(&["group", "all-groups"]) == 0,
+            "[delete] takes the options [group] or [all-groups]",
+        ),
+        (
+            deletes && count(&["group", "all-groups"]) == 2,
+            "[delete] takes either [group] or [all-groups], not both.",
+        ),
+        (deletes && has("topic"), "[delete] does not take the option: [topic]"),
+        (
+            has("delete-offsets") && count(&["group", "topic"]) < 2,
+            "[delete-offsets] takes the following options: [group], [topic]",
+        ),
+        (
+            resets && count(&["execute", "dry-run"]) == 2,
+            "[reset-offsets] only accepts one of [execute] and [dry-run]",
+        ),
+        (
+            resets && count(&["execute", "dry-run"]) == 0,
+            "[reset-offsets] takes the option: [execute] or [dry-run]",
+        ),
+        (resets && !has("group"), "[reset-offsets] takes the option: [group]"),
+        (
+            resets && count(&["topic", "all-topics"]) == 0,
+            "[reset-offsets] takes one of these options: [all-topics], [topic]",
+        ),
+        (
+            resets && count(&SCENARIOS) == 0,
+            "[reset-offsets] takes one of these options: [to-datetime], [to-earliest], [to-latest]",
+        ),
+    ];
+    if let Some((_, text)) = complaints.iter().find(|(applies, _)| *applies) {
+        return Err(format!("Option {text}"));
+    }
+    at_most_one(options, &SCENARIOS)?;
+    options.exclude("group", &["all-groups", "list"])?;
+    options.exclude("topic", &["list", "describe"])?;
+    match count(&ACTIONS) {
+        1 => Ok(()),
+        _ => Err(format!("Command must include exactly one action: --{}.", ACTIONS.join(", --"))),
+    }
+}
+
+async fn act(options: &Options) -> ToolResult<()> {
+    let admin = connect(options)?;
+    match options.any_of(&ACTIONS) {
+        Some("list") => KIND.list(&admin, options).await,
+        Some("describe") => describe(&admin, options).await,
+        Some("delete") => {
+            KIND.delete(&admin, KIND.chosen(&admin, options).await?, "").await.map(drop)
+        }
+        Some("reset-offsets") => reset_offsets(&admin, options).await,
+        _ => delete_offsets(&admin, options).await,
+    }
+}
+
+async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let (mut groups, verbose) = (BTreeMap::new(), options.has("verbose"));
+    for id in KIND.chosen(admin, options).await? {
+        let Some(group) = admin.describe_share_group(&id).await.map_err(EarlyExit::of_future)?
+        else {
+            return Err(KIND.not_found(admin, &id).await);
+        };
+        groups.insert(id, group);
+    }
+    for (id, group) in &groups {
+        let view = options.any_of(&["members", "state"]);
+        if view.is_some() && group.members.is_empty() {
+            print_error(&format!("\nShare group '{id}' has no active members."));
+        }
+        match view {
+            Some("state") => state(group, verbose),
+            Some(_) if group.members.is_empty() => {}
+            Some(_) => members(group, verbose),
+            None => offsets(admin, id, verbose).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Prints rows after an empty line, without the columns in `extra` unless it is verbose.
+fn table(widths: &[usize], rows: &[Vec<String>], extra: std::ops::Range<usize>, verbose: bool) {
+    let is_shown = |at: &usize| verbose || !extra.contains(at);
+    let widths =
+        Vec::from_iter(widths.iter().enumerate().filter(|it| is_shown(&it.0)).map(|it| *it.1));
+    print_line("");
+    for row in rows {
+        let cells = row.iter().enumerate().filter(|it| is_shown(&it.0)).map(|it| it.1.as_str());
+        print_line(&padded(&widths, &Vec::from_iter(cells)));
+    }
+}
+
+fn header(names: &str) -> Vec<String> {
+    names.split(',').map(str::to_owned).collect()
+}
+
+async fn offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<()> {
+    let all = admin.share_group_offsets(id).await.map_err(of_runtime)?;
+    if all.is_empty() {
+        print_line(&format!("\nShare group '{id}' has no offset information."));
+        return Ok(());
+    }
+    let mut rows = vec![header("GROUP,TOPIC,PARTITION,LEADER-EPOCH,START-OFFSET,LAG")];
+    rows.extend(all.iter().map(|((topic, index), it)| {
+        vec![
+            id.clone(),
+            topic.clone(),
+            index.to_string(),
+            shown(it.leader_epoch),
+            it.start.to_string(),
+            shown(it.lag),
+        ]
+    }));
+    table(&[widest([id]), widest(all.keys().map(|it| &it.0)), 10, 13, 13], &rows, 3..4, verbose);
+    Ok(())
+}
+
+fn state(group: &GroupDescription, verbose: bool) {
+    let coordinator = format!("{}  ({})", group.coordinator.address, group.coordinator.id);
+    let (epoch, assignment_epoch) = group.epochs.unwrap_or_default();
+    let widths = [widest([&group.id]), coordinator.len().max(25), 15, 12, 17];
+    let row = vec![
+        group.id.clone(),
+        coordinator,
+        group.state.clone(),
+        epoch.to_string(),
+        assignment_epoch.to_string(),
+        group.members.len().to_string(),
+    ];
+    table(
+        &widths,
+        &[header("GROUP,COORDINATOR (ID),STATE,GROUP-EPOCH,ASSIGNMENT-EPOCH,#MEMBERS"), row],
+        3..5,
+        verbose,
+    );
+}
+
+fn members(group: &GroupDescription, verbose: bool) {
+    let mut all = Vec::from_iter(&group.members);
+    all.sort_by_key(|member| &member.id);
+    let width = |name: fn(&GroupMember) -> &String| widest(group.members.iter().map(name));
+    let widths = [
+        widest([&group.id]),
+        width(|it| &it.id),
+        width(|it| &it.host),
+        width(|it| &it.client_id),
+        12,
+        13,
+    ];
+    let mut rows =
+        vec![header("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
+    for it in all {
+        let topics = it.assigned.iter().map(|(topic, indexes)| {
+            format!(
+                "{topic}:{}",
+                Vec::from_iter(BTreeSet::from_iter(indexes).iter().map(ToString::to_string))
+                    .join(",")
+            )
+        });
+        let (count, epoch) = (
+            it.assigned.values().map(Vec::len).sum::<usize>(),
+            it.consumer.as_ref().map(|it| it.epoch),
+        );
+        let names = [&group.id, &it.id, &it.host, &it.client_id].map(String::clone);
+        rows.push(
+            [&names[..], &[count.to_string(), shown(epoch), Vec::from_iter(topics).join(";")]]
+                .concat(),
+        );
+    }
+    table(&widths, &rows, 5..6, verbose);
+}
+
+async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let id = options.one("group")?.unwrap_or_default();
+    if admin.describe_share_group(id).await?.is_some_and(|group| !group.members.is_empty()) {
+        return Err(EarlyExit::stderr(format!("Share group '{id}' is not empty.")));
+    }
+    let partitions = match options.has("topic") {
+        true => reset::named(admin, options.all("topic")).await?,
+        false => admin.share_group_offsets(id).await?.into_keys().collect(),
+    };
+    let plan = reset::plan(admin, options, id, partitions).await?;
+    if options.has("execute") {
+        admin.alter_share_group_offsets(id, &plan).await?;
+    }
+    reset::show(&[(id.to_owned(), plan)]);
+    Ok(())
+}
+
+async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let (id, mut rows) = (options.one("group")?.unwrap_or_default(), vec![header("TOPIC,STATUS")]);
+    let mut of_group = None;
+    for topic in BTreeSet::from_iter(options.all("topic")) {
+        let status = admin.delete_share_group_offsets(id, topic).await.err().map(|failure| {
+            use ErrorCode as E;
+            let is_of_topic = matches!(
+                failure.code(),
+                Some(E::TopicAuthorizationFailed | E::UnknownTopicOrPartition)
+            );
+            let text = EarlyExit::from(failure).text();
+            of_group = (!is_of_topic).then(|| text.clone());
+            format!("Error: {text}")
+        });
+        rows.push(vec![topic.to_owned(), status.unwrap_or_else(|| "Successful".to_owned())]);
+    }
+    of_group.iter().for_each(|text| error(text));
+    table(&[widest(rows.iter().filter_map(|row| row.first()))], &rows, 0..0, false);
+    Ok(())
+}
