@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: measurements, one command each.
 //!
 //! Without an argument it runs the criterion benchmarks of single layers; `footprint` measures an idle node; `log`
-//! measures the segment log alone; `floor`, `compare`, `tails`, `partitions`, `joins`, `cluster` and `transactions` compare
-//! Ottla with Apache Kafka; `overload` sends more than a node can take. Raw data goes to benches/runs.
+//! measures the segment log alone; `floor`, `compare`, `tails`, `partitions`, `joins`, `queues`, `cluster` and `transactions`
+//! compare Ottla with Apache Kafka; `overload` sends more than a node can take. Raw data goes to benches/runs.
 
 mod cluster;
 mod compare;
@@ -14,6 +14,7 @@ mod log;
 mod openssl;
 mod overload;
 mod partitions;
+mod queues;
 mod report;
 mod tails;
 mod transactions;
@@ -49,6 +50,8 @@ enum What {
     Cluster(cluster::Arguments),
     /// Ten new members share 900 partitions, in both group protocols, beside Apache Kafka.
     Joins(joins::Arguments),
+    /// Share groups of 1, 8 and 64 members on one partition, beside Apache Kafka.
+    Queues(queues::Arguments),
     /// What transactions cost, beside Apache Kafka.
     Transactions(transactions::Arguments),
 }
@@ -70,6 +73,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(What::Log(arguments)) => log::run(&workspace, arguments),
         Some(What::Cluster(arguments)) => cluster::run(&workspace, arguments),
         Some(What::Joins(arguments)) => joins::run(&workspace, arguments),
+        Some(What::Queues(arguments)) => queues::run(&workspace, arguments),
         Some(What::Transactions(arguments)) => transactions::run(&workspace, arguments),
     }
 }

@@ -78,6 +78,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "cli",
             "devcluster",
             "server",
+            "benches",
         ],
         "a core takes events and returns effects; the driver around it waits",
     ),

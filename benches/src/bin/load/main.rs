@@ -2,7 +2,7 @@
 //!
 //! `load NAME ...` runs one of the modules below, each of which says what its arguments are. The result is one JSON
 //! object on stdout. Clients use threads and blocking sockets, because their timing is finer than that of an async
-//! runtime.
+//! runtime; members of share groups are those of Ottla's client.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the result is what it prints")]
 
@@ -12,6 +12,7 @@ mod copies;
 mod floor;
 mod joins;
 mod overload;
+mod queues;
 mod tails;
 mod transactions;
 
@@ -26,8 +27,9 @@ fn main() -> Result<()> {
         ["floor", words @ ..] => floor::run(words),
         ["joins", words @ ..] => joins::run(words),
         ["overload", words @ ..] => overload::run(words),
+        ["queues", words @ ..] => queues::run(words),
         ["tails", words @ ..] => tails::run(words),
         ["transactions", words @ ..] => transactions::run(words),
-        _ => bail!("load cluster|copies|floor|joins|overload|tails|transactions ..."),
+        _ => bail!("load cluster|copies|floor|joins|overload|queues|tails|transactions ..."),
     }
 }
