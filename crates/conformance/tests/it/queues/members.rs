@@ -110,7 +110,7 @@ fn franz_gos_member_works() -> Result<()> {
     works(&matrix::GO, "franz-go")
 }
 
-/// Fifty at a time, each of which takes one record. `OTTLA_MEMBERS=10000` takes a minute.
+/// Fifty at a time, each of which takes one record. `OTTLA_MEMBERS=10000` is the long run.
 #[test]
 fn members_come_and_go_and_each_record_is_done_once() -> Result<()> {
     let (node, members) =
