@@ -26,11 +26,13 @@ pub(super) const LAST_BYTES: usize = 2 << 20;
 
 const REQUEST_BYTES: usize = 900 << 10;
 
+const CONFIG_CHANGES: u32 = 32;
+
 /// Writes to those partitions of the topic that are on one disk.
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
     reclaim: Reclaim,
-    /// Index of the broker's disk with the most partitions.
+    /// Index of the broker's disk with the metadata log, or else with the most partitions.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
 }
@@ -59,8 +61,10 @@ impl BulkTopic {
             found == usize::try_from(reclaim.partitions)?,
             "{TOPIC} has only {found} directories"
         );
-        let fullest = on_disks.into_iter().enumerate().max_by_key(|(_, it)| it.len());
-        let (disk, partitions) = fullest.context("a log directory")?;
+        let best = on_disks.into_iter().enumerate().max_by_key(|(disk, it)| {
+            (!it.is_empty() && *disk == 0 && !context.plan.has_metadata_dir, it.len())
+        });
+        let (disk, partitions) = best.context("a log directory")?;
         Ok(Self { reclaim, disk, partitions })
     }
 
@@ -101,6 +105,17 @@ impl BulkTopic {
             }
         }
     }
+}
+
+/// Changes a config of the topic so often that the metadata log needs more blocks. It may be repeated.
+pub(super) async fn change_configs(context: &Context) -> Result<()> {
+    for change in 0..CONFIG_CHANGES {
+        // About 2 KiB, and without effect because no rate is set.
+        let replicas = Vec::from_iter((0..300).map(|partition| format!("{partition}:{change}")));
+        let config = ("follower.replication.throttled.replicas", &*replicas.join(","));
+        set_configs(context, ResourceType::Topic, TOPIC, &[config]).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the topic if it exists.

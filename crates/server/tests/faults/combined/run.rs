@@ -177,6 +177,11 @@ impl Run {
     /// The remedy must free the space, and the cluster must recover, while the ballast is still there.
     fn reclaim_space(&mut self, phase: &Phase, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
+        // Otherwise the remedy could live on what rejected appends, compaction and retention have left free.
+        self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
+        self.retry("changing configs on a full disk", async || {
+            reclaim::change_configs(&context).await
+        })?;
         // After a power cut, replaying the journal may need space before a partition can be served.
         let is_power_cut =
             |it: &Fault| matches!(it, Fault::Outage { shutdown: Shutdown::PowerCut, .. });
