@@ -1,6 +1,8 @@
 //! One log directory (an entry of `log.dirs`): its lock, `meta.properties`, checkpoints and
 //! partitions.
 
+mod sizes;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +19,8 @@ use crate::journal::{Folded, Guard, Journal, Replayed, as_kafkas, replay};
 use crate::partition::capped_dir_name;
 use crate::reserve::{Priority, Reserve};
 use crate::storage::{Shortage, Storage, if_exists, sync_names};
+
+pub use sizes::{LogSize, LogSizes};
 
 /// Why a log directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -224,6 +228,7 @@ impl<S: Storage> LogDirectory<S> {
     /// The disk failed.
     pub fn take_clean_mark(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
         let Some(text) = self.read_text(CLEAN_SHUTDOWN_FILE)? else { return Ok(None) };
+        self.discard_outdated_sizes()?;
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         self.storage
             .remove_file(&path)

@@ -46,7 +46,9 @@ pub use compact::{
     OffsetMap, Pace,
 };
 pub use config::{LogConfig, Validation};
-pub use directory::{Checkpoint, DirectoryError, LogDirectory, PartitionDir, PartitionDirKind};
+pub use directory::{
+    Checkpoint, DirectoryError, LogDirectory, LogSize, LogSizes, PartitionDir, PartitionDirKind,
+};
 pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
 pub use journal::{Commit, Folded, Journal, JournalFile, Share};

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use ottla_config::Layers;
 use ottla_links::{Clock, Identity, NodeContext, Outgoing};
-use ottla_log::format::CLEAN_SHUTDOWN_FILE;
-use ottla_log::{DirectoryError, LogDirectory, Shortage, Storage as _};
+use ottla_log::{DirectoryError, LogDirectory, Shortage};
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_partitions::{Found, Machine, MoverThread, OpenedDirectory, ReplicaManager};
 use ottla_sys::threads::Thread;
@@ -183,11 +182,6 @@ fn open(
         };
         if process.is_alive() {
             invariants::check_opened_directory(world, process.id, &log);
-        }
-        // A known limit: a crash between the removal of the clean-shutdown marker and this rename loses the log sizes.
-        let sizes = log.path().join("ottla-log-sizes");
-        if matches!(log.storage().read_small(&log.path().join(CLEAN_SHUTDOWN_FILE)), Ok(None)) {
-            _ = log.storage().rename(&sizes, &sizes.with_extension("pending"));
         }
         found.push((path, Ok(OpenedDirectory { mark: log.take_clean_mark()?, log })));
     }

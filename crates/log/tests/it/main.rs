@@ -31,6 +31,7 @@ mod replicas;
 mod reserve;
 mod run;
 mod shortages;
+mod sizes;
 mod times;
 mod transactions;
 mod untouched;

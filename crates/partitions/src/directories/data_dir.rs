@@ -11,16 +11,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_log::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SWAP_SUFFIX};
 use ottla_log::storage::if_exists;
 use ottla_log::{
-    Checkpoint, CleanShutdown, CorruptDetail, DirectoryError, FsStorage, LogDirectory, OpenError,
-    OpenInfo, PartitionDirKind, PartitionLog, Priority, RecoveryReport, SegmentCheck, Shortage,
-    Storage, UnrecoveredLog,
+    Checkpoint, CleanShutdown, CorruptDetail, DirectoryError, FsStorage, LogDirectory, LogSizes,
+    OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, RecoveryReport, SegmentCheck,
+    Shortage, Storage, UnrecoveredLog,
 };
 use ottla_sys::threads::{self, Mutex};
 use ottla_types::{BrokerEpoch, DirectoryId, Offset, TopicId, TopicPartition, Uuid, WallTime};
 use tokio::sync::Notify;
 
 use super::checkpoints::Checkpoints;
-use super::sizes::{self, LogSizes};
 use crate::directory::Directory;
 use crate::partition::PartitionConfig;
 
@@ -123,8 +122,7 @@ impl<S: Storage> DataDir<S> {
         let handle = Arc::new(handle.map_err(disk)?);
         let read = found.map_err(disk).and_then(|opened| {
             let mut read = (read_left(&opened.log)?, Checkpoints::read(&opened.log)?);
-            let epoch = opened.mark.and_then(|mark| mark.broker_epoch);
-            read.0.sizes = sizes::read(&opened.log, epoch).map_err(disk)?;
+            read.0.sizes = opened.log.read_sizes()?;
             // Only now, because deleted partitions have just freed space.
             opened.log.reserve().establish().map_err(disk)?;
             Ok((opened, read))
@@ -284,9 +282,11 @@ impl<S: Storage> DataDir<S> {
                 log_recovery(&log, &report, &found.info);
                 log
             })),
-            // Unsynced pages reach the disk in any order. The batches after the gap are quarantined.
+            // Unsynced pages reach the disk in any order. The batches after the gap are quarantined. A log that has shrunk
+            // was synced, and its gap may be compaction's: it is cut only once another replica leads.
             Err(error)
                 if self.lost_power
+                    && !found.has_shrunk
                     && !found.info.accept_damage
                     && is_after_recovery_point(&error) =>
             {

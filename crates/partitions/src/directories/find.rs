@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use ottla_log::{OpenError, PartitionLog, Storage, UnrecoveredLog};
+use ottla_log::{LogSize, OpenError, PartitionLog, Storage, UnrecoveredLog};
 use ottla_sys::threads::{self, Mutex};
 use ottla_types::{DirectoryId, Offset};
 
@@ -12,7 +12,6 @@ use super::LogDirectories;
 use super::assignments::unstarved;
 use super::data_dir::{DataDir, FoundLog, open_error};
 use super::open::Wanted;
-use super::sizes::LogSize;
 
 /// What the disks have of a partition.
 pub(super) enum OnDisk<S: Storage> {
@@ -152,8 +151,8 @@ impl<S: Storage> LogDirectories<S> {
             drop(recovered);
             tracing::error!(
                 partition = %found.info.partition, ?stored, ?size,
-                "the log has changed since the clean shutdown, and is checked as after a crash. If that was intended, \
-                 stop the broker and remove ottla-log-sizes.pending"
+                "the log has changed since the clean shutdown, and is checked as after a crash. If that was intended \
+                 and the partition stays offline, stop the broker and run `ottla log repair --accept-damage` on its directory"
             );
             (found.has_changed, found.info.clean) = (true, false);
             found.has_shrunk = found.is_replicated && size.lacks_bytes_of(stored);

@@ -25,6 +25,7 @@ mod http;
 mod lifecycle;
 mod listeners;
 mod log_files;
+mod log_sizes;
 mod moves;
 mod neighbours;
 mod newcomer;

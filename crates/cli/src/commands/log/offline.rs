@@ -64,6 +64,9 @@ impl Offline {
         accept_damage: bool,
         config: LogConfig,
     ) -> Result<(PartitionLog<FsStorage>, RecoveryReport), Failure> {
+        if !accept_damage {
+            self.check_size()?;
+        }
         let starts = self.directory.read_checkpoint(Checkpoint::LogStarts)?;
         let info = OpenInfo {
             partition: self.partition.clone(),
@@ -77,7 +80,24 @@ impl Offline {
             now: now(),
         };
         let storage = Arc::clone(self.directory.storage());
-        Ok(UnrecoveredLog::open(storage, self.dir.clone(), info)?.recover()?)
+        let recovered = UnrecoveredLog::open(storage, self.dir.clone(), info)?.recover()?;
+        self.directory.retain_sizes(|other| *other != self.partition)?;
+        Ok(recovered)
+    }
+
+    /// Fails if the log is smaller than at the node's last clean shutdown. A missing segment looks like compaction here.
+    pub(super) fn check_size(&self) -> Result<(), Failure> {
+        if !self.directory.has_shrunk(&self.partition)? {
+            return Ok(());
+        }
+        let message = format!(
+            "{} has lost records that were on disk: it is smaller than at the last clean shutdown",
+            self.partition
+        );
+        Err(Failure::new(Exit::Unhealthy, message).with_hint(
+            "Nothing was changed. Restore the partition from another replica or a backup; \
+             `ottla log repair --accept-damage` continues with the records that are left.",
+        ))
     }
 
     /// The partition's offset in one of the directory's checkpoints.

@@ -59,9 +59,10 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
     if args.dry_run {
         let verified = look(&offline, terminal)?;
         terminal.print(&Report::new(&offline.dir, &verified))?;
-        return match lost(&verified, offline.recovery_point()) && !args.accept_damage {
-            true => Err(refusal(&offline)),
-            false => Ok(Exit::Ok),
+        return match args.accept_damage {
+            true => Ok(Exit::Ok),
+            false if lost(&verified, offline.recovery_point()) => Err(refusal(&offline)),
+            false => offline.check_size().map(|()| Exit::Ok),
         };
     }
     let config = LogConfig::default();

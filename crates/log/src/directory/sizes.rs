@@ -1,0 +1,209 @@
+//! The size of each log at a clean shutdown. A clean start reads no batch, so only this shows that a segment was
+//! shortened or removed meanwhile.
+//!
+//! Kafka and older releases change logs without updating the file. So it is discarded beside their clean-shutdown marker,
+//! and a line holds only while the checkpoints have the offsets that they had when it was written.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use ottla_types::{BrokerEpoch, Offset, TopicPartition};
+
+use super::{Checkpoint, DirectoryError, LogDirectory, disk};
+use crate::checkpoint::{CleanShutdown, Offsets};
+use crate::format::{CLEAN_SHUTDOWN_FILE, LOG_SUFFIX, SIZES_FILE};
+use crate::partition::PartitionLog;
+use crate::storage::{Shortage, Storage, if_exists, sync_names};
+
+const VERSION: u32 = 1;
+
+/// The extent of a log's segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogSize {
+    /// Base offset of the first segment.
+    pub first: Offset,
+    /// Bytes of all segments.
+    pub bytes: u64,
+}
+
+impl LogSize {
+    /// The size of an open log.
+    pub fn of<S: Storage>(log: &PartitionLog<S>) -> Self {
+        Self { first: log.first_segment_base(), bytes: log.size_bytes() as u64 }
+    }
+
+    /// Whether bytes are missing that are not merely the oldest segments.
+    pub fn lacks_bytes_of(self, stored: Self) -> bool {
+        self.first == stored.first && self.bytes < stored.bytes
+    }
+}
+
+/// The sizes of the logs in one log directory.
+pub type LogSizes = BTreeMap<TopicPartition, LogSize>;
+
+/// A line of the file.
+struct Line {
+    partition: TopicPartition,
+    size: LogSize,
+    /// The recovery point and the cleaner's offset.
+    checkpointed: [u64; 2],
+}
+
+impl Line {
+    fn parse(text: &str) -> Option<Self> {
+        let (name, numbers) = text.split_once(' ')?;
+        let numbers: Option<Vec<u64>> = numbers.split(' ').map(|it| it.parse().ok()).collect();
+        let [first, bytes, recovery_point, cleaned_to] = numbers?.try_into().ok()?;
+        Some(Self {
+            partition: TopicPartition::parse(name)?,
+            size: LogSize { first: Offset(first), bytes },
+            checkpointed: [recovery_point, cleaned_to],
+        })
+    }
+}
+
+/// The content of the file.
+struct SizesFile {
+    /// That of the clean-shutdown marker that was written with it.
+    epoch: BrokerEpoch,
+    lines: Vec<Line>,
+}
+
+impl SizesFile {
+    fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.strip_prefix(&format!("{VERSION} "))?.lines();
+        let epoch = BrokerEpoch(lines.next()?.parse().ok()?);
+        Some(Self { epoch, lines: lines.map(Line::parse).collect::<Option<_>>()? })
+    }
+
+    fn render(&self) -> String {
+        let mut text = format!("{VERSION} {}\n", self.epoch);
+        for Line { partition, size, checkpointed: [recovery_point, cleaned_to] } in &self.lines {
+            let LogSize { first, bytes } = size;
+            writeln!(text, "{partition} {first} {bytes} {recovery_point} {cleaned_to}")
+                .expect("a string can grow");
+        }
+        text
+    }
+}
+
+impl<S: Storage> LogDirectory<S> {
+    /// Stores the sizes of closed logs, after the checkpoints and before the clean-shutdown marker with this epoch.
+    ///
+    /// # Errors
+    /// The disk failed or is full.
+    pub fn write_sizes(&self, epoch: BrokerEpoch, sizes: LogSizes) -> Result<(), DirectoryError> {
+        let checkpointed = self.checkpointed()?;
+        let line =
+            |(partition, size)| Line { checkpointed: checkpointed(&partition), partition, size };
+        self.replace_sizes(&SizesFile { epoch, lines: sizes.into_iter().map(line).collect() })
+    }
+
+    /// The stored sizes that still hold. Others are removed from the file.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn read_sizes(&self) -> Result<LogSizes, DirectoryError> {
+        let Some(file) = self.read_sizes_file()? else { return Ok(LogSizes::new()) };
+        let checkpointed = self.checkpointed()?;
+        let lines = self.retain_lines(file, |it| it.checkpointed == checkpointed(&it.partition))?;
+        Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
+    }
+
+    /// Removes all stored sizes but those for which `keeps` is true. A log may change only after its size is removed.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn retain_sizes(
+        &self,
+        keeps: impl Fn(&TopicPartition) -> bool,
+    ) -> Result<(), DirectoryError> {
+        match self.read_sizes_file() {
+            Ok(Some(file)) => self.retain_lines(file, |line| keeps(&line.partition)).map(drop),
+            Err(error) if Shortage::of(&error).is_some() => self.remove_sizes(),
+            other => other.map(drop),
+        }
+    }
+
+    /// Whether the segments of a closed log lack bytes of its stored size.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn has_shrunk(&self, partition: &TopicPartition) -> Result<bool, DirectoryError> {
+        let Some(stored) = self.read_sizes()?.remove(partition) else { return Ok(false) };
+        let path = self.partition_path(partition);
+        let entries = self.storage.list(&path).map_err(|error| disk(&path, error))?;
+        let segments = entries.iter().filter_map(|entry| {
+            let first = Offset(entry.name.strip_suffix(LOG_SUFFIX)?.parse().ok()?);
+            Some(LogSize { first, bytes: entry.len })
+        });
+        let join = |a: LogSize, b: LogSize| LogSize {
+            first: a.first.min(b.first),
+            bytes: a.bytes + b.bytes,
+        };
+        Ok(segments.reduce(join).is_some_and(|size| size.lacks_bytes_of(stored)))
+    }
+
+    /// Removes the file if it is corrupt, of another version, or older than the clean-shutdown marker.
+    pub(super) fn discard_outdated_sizes(&self) -> Result<(), DirectoryError> {
+        self.read_sizes_file().map(drop)
+    }
+
+    fn read_sizes_file(&self) -> Result<Option<SizesFile>, DirectoryError> {
+        let path = self.path.join(SIZES_FILE);
+        let text = self.storage.read_small(&path).map_err(|error| disk(&path, error))?;
+        let Some(text) = text else { return Ok(None) };
+        let marker = self.read_text(CLEAN_SHUTDOWN_FILE)?.map(|text| CleanShutdown::parse(&text));
+        let is_current =
+            |file: &SizesFile| marker.is_none_or(|it| it.broker_epoch == Some(file.epoch));
+        match SizesFile::parse(&String::from_utf8_lossy(&text)).filter(is_current) {
+            None => self.remove_sizes().map(|()| None),
+            file => Ok(file),
+        }
+    }
+
+    fn retain_lines(
+        &self,
+        mut file: SizesFile,
+        keeps: impl Fn(&Line) -> bool,
+    ) -> Result<Vec<Line>, DirectoryError> {
+        let before = file.lines.len();
+        file.lines.retain(keeps);
+        match (file.lines.len() < before).then(|| self.replace_sizes(&file)) {
+            // A stale line would be taken for a change.
+            Some(Err(error)) if Shortage::of(&error).is_some() => self.remove_sizes()?,
+            replaced => replaced.unwrap_or(Ok(()))?,
+        }
+        Ok(file.lines)
+    }
+
+    fn replace_sizes(&self, file: &SizesFile) -> Result<(), DirectoryError> {
+        if file.lines.is_empty() {
+            return self.remove_sizes();
+        }
+        let path = self.path.join(SIZES_FILE);
+        let replaced = self.storage.replace_small(&path, file.render().as_bytes());
+        replaced.map_err(|error| disk(&path, error))
+    }
+
+    fn remove_sizes(&self) -> Result<(), DirectoryError> {
+        let path = self.path.join(SIZES_FILE);
+        let removed = if_exists(self.storage.remove_file(&path))
+            .and_then(|found| found.map_or(Ok(()), |()| sync_names(&*self.storage, &self.path)));
+        removed.map_err(|error| disk(&path, error))
+    }
+
+    /// Looks up the offsets of [`Line::checkpointed`].
+    fn checkpointed(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
+        let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
+            // Compaction starts over without it.
+            Err(DirectoryError::Malformed { .. }) => Offsets::new(),
+            offsets => offsets?,
+        };
+        let all = [self.read_checkpoint(Checkpoint::RecoveryPoints)?, cleaned_to];
+        Ok(move |partition: &TopicPartition| {
+            all.each_ref().map(|offsets| offsets.get(partition).map_or(0, |offset| offset.0))
+        })
+    }
+}

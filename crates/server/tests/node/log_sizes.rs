@@ -1,0 +1,100 @@
+//! Replicated logs that have become smaller while their brokers were shut down.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Node, NodeOptions, ottla_at, wait_until};
+
+use crate::brokers::{broker, controllers, start};
+use crate::support::{ottla, succeeds};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Two stopped brokers with a replica each of a compacted topic that has not been compacted yet.
+struct Stopped {
+    brokers: Vec<Node>,
+    _controllers: Vec<Node>,
+}
+
+impl Stopped {
+    fn new() -> Result<Self> {
+        let controllers = controllers(1, &NodeOptions::default())?;
+        let options = NodeOptions::default().with("log.cleaner.enable", "false");
+        let brokers = [11, 12].map(|id| broker(id, &controllers, options.clone()));
+        let mut brokers = brokers.into_iter().collect::<Result<Vec<_>>>()?;
+        start(&mut brokers)?;
+        let create = "topic create t -r 2 -c cleanup.policy=compact -c segment.bytes=1048576 -c min.insync.replicas=2";
+        let create = Vec::from_iter(create.split(' '));
+        wait_until("both brokers", LIMIT, || {
+            ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
+        })?;
+        // Compaction keeps the first record of each segment, so it leaves gaps between them.
+        for segment in 0..4 {
+            for key in [segment.to_string(), "overwritten".to_owned()] {
+                let record = format!("{key}:{}\n", "x".repeat(500_000));
+                ottla_at(
+                    brokers[0].bootstrap(),
+                    &["produce", "t", "--key-separator", ":"],
+                    &record,
+                )?;
+            }
+        }
+        brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+        Ok(Self { brokers, _controllers: controllers })
+    }
+
+    fn directories(&self) -> Vec<String> {
+        self.brokers.iter().map(|it| it.data().join("t-0").display().to_string()).collect()
+    }
+
+    fn offsets(&mut self) -> Result<String> {
+        start(&mut self.brokers)?;
+        let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%o "];
+        ottla_at(self.brokers[0].bootstrap(), &consume, "").with_context(|| self.brokers[0].tail())
+    }
+}
+
+#[test]
+fn logs_that_were_compacted_offline_are_served() -> Result<()> {
+    let mut stopped = Stopped::new()?;
+    for directory in stopped.directories() {
+        succeeds(&["log", "compact", &directory, "--segment-bytes", "1048576"], "")?;
+    }
+    let offsets = stopped.offsets()?;
+    ensure!(offsets.starts_with("0 2 4 ") && offsets.ends_with("6 7 "), "{offsets}");
+    Ok(())
+}
+
+#[test]
+fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accepted() -> Result<()>
+{
+    let mut stopped = Stopped::new()?;
+    for directory in stopped.directories() {
+        std::fs::remove_file(PathBuf::from(directory).join("00000000000000000002.log"))?;
+    }
+    for boot in ["first", "second"] {
+        start(&mut stopped.brokers)?;
+        for broker in &mut stopped.brokers {
+            let process = broker.process()?;
+            let errors = || process.output().matches("the partition is offline").count();
+            wait_until(boot, LIMIT, || usize::from(boot == "second") < errors())?;
+        }
+        for broker in &mut stopped.brokers {
+            broker.stop()?;
+            std::fs::write(broker.data().join("ottla-boot-id"), boot)?;
+        }
+    }
+    for directory in stopped.directories() {
+        for command in
+            [&["log", "repair"][..], &["log", "repair", "--dry-run"], &["log", "compact"]]
+        {
+            let ran = ottla(&[command, &[&directory]].concat())?;
+            ensure!(ran.code == Some(10) && ran.stderr.contains("--accept-damage"), "{ran:?}");
+        }
+        succeeds(&["log", "repair", "--accept-damage", &directory], "")?;
+    }
+    let offsets = stopped.offsets()?;
+    ensure!(offsets == "0 1 4 5 6 7 ", "{offsets}");
+    Ok(())
+}
