@@ -310,6 +310,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Closes every partition, and writes the clean shutdown mark to the directories where this succeeded. `unclean`
     /// names a directory in which something else could not be closed.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
+        let epoch = epoch.filter(|_| !self.has_falsely_eligible_replicas());
         let futures_closed = self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();

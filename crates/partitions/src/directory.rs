@@ -12,9 +12,11 @@ use tokio::sync::Notify;
 
 use crate::flusher::{Flusher, SyncTarget};
 
+mod full_links;
 mod open_files;
 mod shortages;
 
+use full_links::FullLinks;
 pub(crate) use open_files::FileOwner;
 use open_files::OpenFiles;
 use shortages::Shortages;
@@ -27,6 +29,7 @@ pub struct Directory<S: Storage = FsStorage> {
     flusher: Flusher<S>,
     open_files: OpenFiles,
     shortages: Shortages<S>,
+    full_links: FullLinks,
     failed: AtomicBool,
     /// Notified when a directory fails, or a partition starves.
     alarm: Arc<Notify>,
@@ -45,8 +48,8 @@ impl<S: Storage> Directory<S> {
     ) -> io::Result<Self> {
         let flusher = Flusher::start(&place.to_string())?;
         let open_files = OpenFiles::new(most_open);
-        let (shortages, failed) = Default::default();
-        Ok(Self { place, path, flusher, open_files, shortages, failed, alarm })
+        let (shortages, full_links, failed) = Default::default();
+        Ok(Self { place, path, flusher, open_files, shortages, full_links, failed, alarm })
     }
 
     /// The partitions that have files open.

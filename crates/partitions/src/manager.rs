@@ -9,7 +9,7 @@ use ottla_metadata::{
     ClusterImage, ConfigKind, ConfigResource, ImageDelta, PartitionState, TopicImage,
 };
 use ottla_replica::Replication;
-use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, PartitionIndex, TopicId};
+use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, MonoTime, NodeId, PartitionIndex, TopicId};
 
 use crate::alter_partition::IsrChanges;
 use crate::cleaner::Cleaner;
@@ -212,7 +212,10 @@ impl<S: Storage> ReplicaManager<S> {
         let starved = starved_replicas(state, image);
         let is_yielded = starved.contains(&self.node.id());
         let has_changed = self.directories.note_yielded(partition.id(), is_yielded);
-        if has_changed && !is_yielded && state.leader.is_none() {
+        let is_lost =
+            |state: &PartitionState| state.directory(self.node.id()) == Some(DirectoryId::LOST);
+        let is_back = has_changed && !is_yielded || before.is_some_and(is_lost) && !is_lost(state);
+        if is_back && state.leader.is_none() {
             self.directories.assign_again(partition.id(), state);
         }
         partition.set_starved_followers(starved);

@@ -290,15 +290,17 @@ impl<S: Storage> Partition<S> {
         self.look(Replica::unsynced_end)?
     }
 
-    /// Whether the in-sync followers have all records of this leader, so that none is lost if one takes over. True for a
-    /// failed log, which they cannot fetch from.
-    pub(crate) fn is_replicated_to_end(&self) -> bool {
-        let is_replicated = |replica: &Replica<S>| {
-            replica.log().is_failed()
-                || replica.high_watermark() == replica.log().end_offset()
-                || replica.unsynced_end().is_some()
-        };
-        self.look(is_replicated).unwrap_or(true)
+    /// The log's end, if the in-sync followers have all records of this leader, so that none is lost if one takes over.
+    /// Also that of a failed log, which they cannot fetch from.
+    pub(crate) fn replicated_end(&self) -> Option<Offset> {
+        self.look(|replica| {
+            let end = replica.log().end_offset();
+            // Below min.insync.replicas the high watermark does not show it.
+            let is_fetched =
+                replica.leader().is_some_and(|it| it.in_sync() <= 1 + it.readable(end).count());
+            (replica.log().is_failed() || replica.high_watermark() == end || is_fetched)
+                .then_some(end)
+        })?
     }
 
     /// Whether records that were acknowledged with `acks=1` are not committed yet.

@@ -69,6 +69,7 @@ pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);
     let reasons = [
         (has(Shortage::Space), "a log directory is full: records are rejected"),
+        (directories.has_full_links(), "the disk behind a partition's symbolic link is full"),
         (has(Shortage::Descriptors), "out of file descriptors"),
         (
             ottla_net::is_near_open_files_max(),

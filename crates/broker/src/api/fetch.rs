@@ -86,17 +86,14 @@ pub(crate) fn handle(
             plan.parts.disk_reads.load(on_disk).await;
             let read = plan.read(false);
             if at_once || plan.is_enough(&read) {
-                return plan.answer(read);
+                return plan.answer_when_committed(read, true).await;
             }
         }
         let read = match plan.changed.clone() {
             Some(changed) => plan.wait_as_replica(&changed, deadline).await,
             None => plan.wait(deadline).await,
         };
-        match plan.pending_commits(&read, false) {
-            None => plan.answer(read),
-            Some(pending) => plan.answer_after(pending).await,
-        }
+        plan.answer_when_committed(read, false).await
     })
 }
 
@@ -373,6 +370,13 @@ impl Plan {
         PendingCommits::of_unsynced(
             partitions.filter(|it| read.bytes == 0 || it.has_uncommitted_acknowledgements()),
         )
+    }
+
+    async fn answer_when_committed(self, read: Read, first: bool) -> FetchResponse {
+        match self.pending_commits(&read, first) {
+            None => self.answer(read),
+            Some(pending) => self.answer_after(pending).await,
+        }
     }
 
     async fn answer_after(self, pending: PendingCommits) -> FetchResponse {

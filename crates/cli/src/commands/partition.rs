@@ -96,7 +96,7 @@ fn read_limit(text: &str) -> Result<Limit, std::num::ParseIntError> {
 pub(crate) struct ElectArgs {
     /// The topics; all if left out
     topics: Vec<String>,
-    /// Elects the live replica with the longest log, even an empty one, for partitions without a leader; records that it lacks are lost
+    /// Elects the live replica with the longest log, even an empty one, for partitions without a leader; records that it lacks are lost. Kafka's controllers elect the first live replica instead
     #[arg(long)]
     unclean: bool,
     /// Does not ask for confirmation before an unclean election

@@ -22,6 +22,7 @@ mod groups;
 mod habits;
 mod handover;
 mod hostile;
+mod kafka_controller;
 mod kcat;
 mod kerberos;
 mod limits;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_log::Storage;
 use ottla_metadata::{ClusterImage, PartitionState};
 use ottla_sys::threads::Mutex;
-use ottla_types::{DirectoryId, MonoTime, NodeId, PartitionIndex, TopicId, Uuid};
+use ottla_types::{DirectoryId, MonoTime, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 use tokio::sync::Notify;
 
 use super::LogDirectories;
@@ -35,8 +35,10 @@ pub(super) struct Assignments {
     ready: Notify,
     /// Served replicas that the metadata has as unable to write.
     yielded: Mutex<BTreeSet<PartitionId>>,
-    /// Since when the followers of leaders that cannot write have had all records.
-    replicated_since: Mutex<BTreeMap<PartitionId, MonoTime>>,
+    /// Replicas that were still recorded as lost at the start, although their logs are intact again.
+    restored: Mutex<BTreeSet<PartitionId>>,
+    /// The log ends of leaders that cannot write, and since when their followers have had all records before them.
+    replicated_since: Mutex<BTreeMap<PartitionId, (Offset, MonoTime)>>,
 }
 
 /// Maximum number of assignments in one request, as in Kafka.
@@ -75,7 +77,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Repeats a replica's assignment. Kafka's controller elects by the directory that the replica had before a request,
-    /// so after all replicas have yielded at once, only the second assignment ends the time without a leader.
+    /// so if that was lost or unable to write, only the second assignment ends the time without a leader.
     pub(crate) fn assign_again(&self, (topic, partition): PartitionId, state: &PartitionState) {
         if let Some(directory) = state.directory(self.node.id()) {
             self.assign(Assignment { directory, topic, partition });
@@ -84,7 +86,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Reconciles those replicas. The end of a shortage may come just before that metadata is effective.
     pub(super) fn reconcile_yielded(&self) {
-        if self.shortages().is_empty() {
+        if self.shortages().is_empty() && !self.has_full_links() {
             self.assignments.replicated_since.lock().clear();
         }
         let yielded = self.assignments.yielded.lock().clone();
@@ -115,11 +117,11 @@ impl<S: Storage> LogDirectories<S> {
         let Some(dir) = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline()) else {
             return;
         };
-        // Kafka's controller would elect a replica that it has left in the ELR, although that is still catching up.
-        let is_catching_up = state.directory(node) == Some(DirectoryId::LOST)
-            && state.elr.contains(&node)
-            && 1 < state.replicas.len();
-        let wanted = if is_catching_up || self.damaged.lock().contains_key(&partition.id()) {
+        let is_corrupt = self.damaged.lock().contains_key(&partition.id());
+        if is_corrupt || state.directory(node) != Some(DirectoryId::LOST) {
+            self.assignments.restored.lock().remove(&partition.id());
+        }
+        let wanted = if is_corrupt || self.is_falsely_eligible(partition.id(), state) {
             Some(DirectoryId::LOST)
         } else if let Some(target) = self.announced_target(partition) {
             Some(target)
@@ -137,15 +139,43 @@ impl<S: Storage> LogDirectories<S> {
         self.assign(Assignment { directory, topic, partition: index });
     }
 
+    /// Records that a replica's log is intact although the metadata has it as lost.
+    pub(super) fn note_restored(&self, id: PartitionId) {
+        self.assignments.restored.lock().insert(id);
+    }
+
+    /// Whether Kafka's controller has left a lost replica in the ELR that is still catching up. It must stay lost, or it
+    /// could be elected.
+    fn is_falsely_eligible(&self, id: PartitionId, state: &PartitionState) -> bool {
+        let node = self.node.id();
+        state.directory(node) == Some(DirectoryId::LOST)
+            && state.elr.contains(&node)
+            && 1 < state.replicas.len()
+            && !self.assignments.restored.lock().contains(&id)
+    }
+
+    /// Whether that is so for any served replica. The next start would take its log for restored, so the broker must
+    /// register as after a crash, which removes it from the ELR.
+    pub(super) fn has_falsely_eligible_replicas(&self) -> bool {
+        let image = self.node.image.load();
+        self.partitions.all().iter().any(|partition| {
+            let id = partition.id();
+            let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
+            state.is_some_and(|state| self.is_falsely_eligible(id, state))
+        })
+    }
+
     /// Whether a leader that cannot write may leave. A successor with too few in-sync replicas cannot advance the high
     /// watermark, so it must have learned the last one, which takes a fetch.
     fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
-        if !partition.is_replicated_to_end() {
-            return false;
-        }
+        let Some(end) = partition.replicated_end() else { return false };
         let (now, fetch) =
             (self.node.clock.now(), self.node.config.load().replication.fetch_wait_max);
-        let since = *self.assignments.replicated_since.lock().entry(partition.id()).or_insert(now);
+        let mut all = self.assignments.replicated_since.lock();
+        let known = all.get(&partition.id()).filter(|(known, _)| *known == end);
+        let since = known.map_or(now, |(_, since)| *since);
+        all.insert(partition.id(), (end, since));
+        drop(all);
         partition.min_insync_replicas() < state.isr.len() || 2 * fetch <= now.since(since)
     }
 

@@ -11,7 +11,7 @@ use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
 use super::assignments::unstarved;
-use super::offline::Obstacle;
+use super::offline::{Obstacle, is_replaceable};
 use super::open::Wanted;
 use crate::partition::{Durability, describe_log};
 use crate::partitions::PartitionId;
@@ -35,15 +35,21 @@ impl<S: Storage> LogDirectories<S> {
         // A log that is younger than the checkpoints can only be missed by the metadata.
         let incomplete = match log {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
-            None => was_trusted,
+            None => was_trusted || is_short && state.leader.is_none(),
         };
-        if incomplete && 1 < state.replicas.len() && !wanted.accepts_loss {
+        // Kafka's controller leaves a lost replica in the ELR, and no further change of the metadata would end the wait.
+        let is_lost = state.directory(node) == Some(DirectoryId::LOST);
+        let is_replaced = is_lost && is_replaceable(state, node);
+        if incomplete && 1 < state.replicas.len() && !wanted.accepts_loss && !is_replaced {
             tracing::error!(
                 partition = %wanted.name, missing = log.is_none(), %end, %checkpointed,
-                "the replica has less than it had; it stays offline until another replica leads or all have compared \
-                 their logs. If the others are lost for good: ottla partition elect --unclean"
+                "the replica has less than it had; it stays offline until another replica leads or, under Ottla's \
+                 controller, all have compared their logs. Otherwise see the runbook for OttlaPartitionsOffline"
             );
             return true;
+        }
+        if is_lost && log.is_some() && !is_short && !wanted.is_retry {
+            self.note_restored(wanted.id);
         }
         let is_here = |id| self.place_of(id).or_else(|| self.place_of(unstarved(id))).is_some();
         let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_here(id));

@@ -27,7 +27,7 @@ impl<S: Storage> LogDirectories<S> {
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
         let low: Vec<_> =
             online().filter(|(_, dir)| dir.handle.is_low_on_space()).map(|it| it.0).collect();
-        if !low.is_empty() {
+        if !low.is_empty() || self.has_full_links() {
             self.free_space(&low);
         }
         for (_, dir) in online() {
@@ -49,17 +49,26 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
+    /// Whether a partition is a symbolic link to another file system that is full.
+    pub fn has_full_links(&self) -> bool {
+        self.dirs.iter().any(|dir| !dir.is_offline() && !dir.handle.full_links().is_empty())
+    }
+
     /// Number of partitions that a shortage keeps from being opened.
     pub(super) fn awaiting_resources(&self) -> usize {
         self.offline.lock().values().filter(|it| matches!(it.obstacle, Obstacle::Shortage)).count()
     }
 
-    /// Applies retention to these directories, and removes deleted files, without the usual intervals and delays.
+    /// Applies retention to these directories and to full links, and removes deleted files, without the usual intervals and delays.
     fn free_space(&self, places: &[usize]) {
         self.empty_trash(None);
         let now = self.node.clock.wall();
-        for partition in self.partitions.all().iter().filter(|it| places.contains(&it.directory()))
-        {
+        let is_full = |it: &&Arc<Partition<S>>| {
+            let dir = self.dirs.get(it.directory());
+            places.contains(&it.directory())
+                || dir.is_some_and(|dir| dir.handle.has_full_link(it.id()))
+        };
+        for partition in self.partitions.all().iter().filter(is_full) {
             self.purge_expired(partition, now);
         }
     }

@@ -35,12 +35,15 @@ pub(crate) struct OpenFiles {
     /// Beyond this number an append waits for the sync of another partition's files, because a sync needs descriptors too.
     hard_limit: AtomicUsize,
     partitions: Mutex<VecDeque<Weak<dyn FileOwner>>>,
+    /// Partitions that threads have taken from the queue to close their files. It changes under the queue's lock.
+    closing: AtomicUsize,
 }
 
 impl OpenFiles {
     /// Room for `most` partitions, at least one.
     pub(super) fn new(most: usize) -> Self {
-        Self { most: most.max(1), hard_limit: usize::MAX.into(), partitions: Mutex::default() }
+        let (partitions, closing) = Default::default();
+        Self { most: most.max(1), hard_limit: usize::MAX.into(), partitions, closing }
     }
 
     /// Sets how many partitions may keep files open while their syncs are due.
@@ -53,17 +56,24 @@ impl OpenFiles {
     pub(crate) fn add(&self, partition: Arc<dyn FileOwner>) {
         let mut open = self.partitions.lock();
         open.push_back(Arc::downgrade(&partition));
-        let surplus = open.len().saturating_sub(self.most);
+        let total = open.len() + self.closing.load(Ordering::Relaxed);
+        let is_over = self.hard_limit.load(Ordering::Relaxed) < total;
+        let surplus = open.len().saturating_sub(self.most).max(is_over.into());
         let leaving: Vec<_> = open.drain(..surplus).collect();
+        self.closing.fetch_add(surplus, Ordering::Relaxed);
         drop(open);
-        let excess = (self.most + surplus).saturating_sub(self.hard_limit.load(Ordering::Relaxed));
-        leaving.iter().take(excess).filter_map(Weak::upgrade).for_each(|it| it.sync_files());
+        if let Some(oldest) = leaving.first().filter(|_| is_over).and_then(Weak::upgrade) {
+            oldest.sync_files();
+        }
         self.keep(leaving, |partition| !partition.close_files());
     }
 
     /// Closes the files of partitions without an append since the last call.
     pub(crate) fn close_idle(&self) {
-        let all = std::mem::take(&mut *self.partitions.lock());
+        let mut open = self.partitions.lock();
+        let all = Vec::from(std::mem::take(&mut *open));
+        self.closing.fetch_add(all.len(), Ordering::Relaxed);
+        drop(open);
         self.keep(all, |partition| !partition.close_idle_files());
     }
 
@@ -76,12 +86,14 @@ impl OpenFiles {
     // Puts the partitions for which `keeps` is true back at the front.
     fn keep(
         &self,
-        partitions: impl IntoIterator<Item = Weak<dyn FileOwner>>,
+        partitions: Vec<Weak<dyn FileOwner>>,
         keeps: impl Fn(Arc<dyn FileOwner>) -> bool,
     ) {
         let keeps = |weak: &Weak<dyn FileOwner>| weak.upgrade().is_some_and(&keeps);
+        let taken = partitions.len();
         let kept: Vec<_> = partitions.into_iter().filter(keeps).collect();
         let mut open = self.partitions.lock();
+        self.closing.fetch_sub(taken, Ordering::Relaxed);
         kept.into_iter().rev().for_each(|weak| open.push_front(weak));
     }
 }
@@ -197,6 +209,44 @@ mod tests {
             (0..8).map(|index| partition(&folder, &directory, index, Durability::Fsync)).collect();
         all.iter().for_each(append);
         assert_eq!(all.iter().filter(|it| it.with_log(|log| log.is_open()).unwrap()).count(), 3);
+    }
+
+    /// Files whose sync is due. While it is synced, another thread adds the `next` one.
+    #[derive(Debug)]
+    struct Unsynced {
+        files: Arc<OpenFiles>,
+        next: Mutex<Option<Arc<Self>>>,
+        syncs: AtomicUsize,
+    }
+
+    impl FileOwner for Unsynced {
+        fn close_files(self: Arc<Self>) -> bool {
+            0 < self.syncs.load(Ordering::Relaxed)
+        }
+
+        fn sync_files(&self) {
+            let next = self.next.lock().take();
+            next.into_iter().for_each(|next| self.files.add(next));
+            self.syncs.fetch_add(1, Ordering::Relaxed);
+        }
+
+        fn close_idle_files(self: Arc<Self>) -> bool {
+            false
+        }
+
+        fn sync_if_old(self: Arc<Self>, _: MonoTime) {}
+    }
+
+    #[test]
+    fn the_hard_limit_counts_files_that_another_thread_is_closing() {
+        let files = Arc::new(OpenFiles::new(2));
+        files.set_hard_limit(4);
+        let unsynced =
+            |_| Unsynced { files: files.clone(), next: Mutex::default(), syncs: 0.into() };
+        let all = Vec::from_iter((0..6).map(unsynced).map(Arc::new));
+        *all[0].next.lock() = Some(all[5].clone());
+        all[..5].iter().for_each(|it| files.add(it.clone()));
+        assert_eq!(files.partitions.lock().len(), 4);
     }
 
     #[test]

@@ -63,6 +63,10 @@ impl<S: Storage> Directory<S> {
         self.shortages.reserve.get().map(|(reserve, _)| &**reserve)
     }
 
+    pub(super) fn storage(&self) -> Option<&S> {
+        self.shortages.reserve.get().map(|(_, storage)| &**storage)
+    }
+
     /// The shortage that keeps the directory from taking records, if there is one.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         let exhausted = self.shortages.descriptors_exhausted.load(Ordering::Acquire);
@@ -134,6 +138,7 @@ impl<S: Storage> Directory<S> {
     /// Whether a partition has met a shortage that still lasts.
     pub(crate) fn is_starved(&self, partition: PartitionId) -> bool {
         self.shortage().is_some() && self.shortages.starved.lock().contains(&partition)
+            || self.has_full_link(partition)
     }
 
     /// The partitions that have met a shortage.
@@ -143,14 +148,19 @@ impl<S: Storage> Directory<S> {
 
     /// As [`Directory::starved`]; they are forgotten if the shortage is over.
     pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
+        let full_links = self.full_links();
         let mut starved = self.shortages.starved.lock();
-        if self.shortage().is_some() { starved.clone() } else { std::mem::take(&mut *starved) }
+        match self.shortage() {
+            Some(_) => starved.clone(),
+            None => std::mem::replace(&mut *starved, full_links.into_iter().collect()),
+        }
     }
 
     /// Finds out whether shortages still last. Called every second.
     pub(crate) fn check_shortages(&self) {
         self.shortages.may_probe.store(true, Ordering::Release);
         self.flusher.suspend_journal(!self.replenish());
+        self.check_full_links();
         let Shortages { descriptors_suspect, descriptors_exhausted, .. } = &self.shortages;
         let suspect = descriptors_suspect.swap(false, Ordering::AcqRel);
         let before = descriptors_exhausted.load(Ordering::Acquire);
@@ -172,7 +182,7 @@ impl<S: Storage> Directory<S> {
     }
 
     fn can_open_files(&self) -> bool {
-        let Some((_, storage)) = self.shortages.reserve.get() else { return true };
+        let Some(storage) = self.storage() else { return true };
         let path = Path::new(&self.path).join(META_PROPERTIES_FILE);
         let opened: Result<Vec<_>, _> =
             (0..PROBE_DESCRIPTORS).map(|_| storage.open(&path)).collect();

@@ -164,7 +164,7 @@ impl<S: Storage> Partition<S> {
             return refuse_all(run, ErrorCode::UnknownTopicOrPartition);
         };
         let min_isr = replica.check_min_isr();
-        let (mut admitted, mut awaited) = (Few::with_capacity(run.len()), false);
+        let (mut admitted, mut awaited, mut early) = (Few::with_capacity(run.len()), false, false);
         let verdicts: Few<Result<(), Refusal>> = run
             .into_iter()
             .map(|one| {
@@ -172,6 +172,8 @@ impl<S: Storage> Partition<S> {
                 if acks == Acks::All {
                     min_isr.map_err(|found| self.too_few_in_sync(found))?;
                     awaited = true;
+                } else {
+                    early = true;
                 }
                 admitted.push(prepared);
                 Ok(())
@@ -182,6 +184,7 @@ impl<S: Storage> Partition<S> {
             return refuse_all(verdicts, ErrorCode::NotLeaderOrFollower);
         };
         let (log_start, flush) = (replica.log().log_start_offset(), replica.syncs_at_once());
+        let end = replica.log().end_offset();
         let mut outcomes = outcomes.into_iter();
         let results = verdicts.into_iter().map(|verdict| {
             verdict?;
@@ -202,8 +205,8 @@ impl<S: Storage> Partition<S> {
             self.tell(&mut state.waiting, &changes);
             tell_followers(&mut state, before);
         }
-        if changes.grown && !awaited {
-            state.acknowledged_early = before.next();
+        if changes.grown && early {
+            state.acknowledged_early = end;
         }
         let awaited = awaited || state.waiting.anybody();
         self.note_use(state, changes.grown);

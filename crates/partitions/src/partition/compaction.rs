@@ -82,7 +82,8 @@ impl<S: Storage> Partition<S> {
 
     /// Whether the disk is so full that a pass must not begin or go on.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.directory.load().is_low_on_space()
+        let directory = self.directory.load();
+        directory.is_low_on_space() || directory.has_full_link(self.id())
     }
 
     /// Whether the topic is compacted, no thread is compacting the partition and no earlier pass has failed.
@@ -185,6 +186,6 @@ impl<S: Storage> Partition<S> {
 
     /// Reports a disk error of a compaction to the log directory.
     pub(crate) fn note_failed_compaction(&self, error: &std::io::Error) {
-        self.directory.load().report(error);
+        self.directory.load().report_of(self, error);
     }
 }

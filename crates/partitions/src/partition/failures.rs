@@ -54,7 +54,7 @@ impl<S: Storage> Partition<S> {
             }
             (Some(_), false) => {}
         }
-        directory.report(error);
+        directory.report_of(self, error);
         directory.note_starved(self.id());
         if failed {
             state.waiting.abandon();
@@ -95,6 +95,7 @@ impl<S: Storage> Partition<S> {
     ) -> bool {
         let directory = self.directory.load();
         Shortage::of(error) == Some(Shortage::Space)
+            && !directory.has_full_link(self.id())
             && directory.reserve().is_some_and(|it| it.release(priority, attempt))
     }
 

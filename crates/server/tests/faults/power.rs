@@ -86,6 +86,37 @@ fn the_last_replica_standing_loses_its_power() -> Result<()> {
     cluster.stop()
 }
 
+/// Without fsync the checkpointed high watermark is ahead of the disk. A replica that is shorter after a power cut is not
+/// reported as lost; after a mere kill it is.
+#[test]
+fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
+    crate::binary();
+    let configs = ["ottla.durability=os", "replica.high.watermark.checkpoint.interval.ms=100"];
+    let cluster = Cluster::start_apart(3, 1, &[&crate::SOON[..], &configs].concat())?;
+    create(&cluster, 1, 3)?;
+    cluster.ottla(&["produce", TOPIC, "--acks", "all"], "one\ntwo\n")?;
+    for node in 1..=3 {
+        let checkpoint = data(&cluster, node).join("replication-offset-checkpoint");
+        wait_until("the high watermark's checkpoint", LIMIT, || {
+            std::fs::read_to_string(&checkpoint)
+                .is_ok_and(|it| it.contains(&format!("{TOPIC} 0 2")))
+        })?;
+    }
+    (1..=3).try_for_each(|node| cluster.pause(node))?;
+    (1..=3).try_for_each(|node| cluster.kill9(node))?;
+    ensure!(0 < lose_unsynced(&cluster, 1)? && 0 < lose_unsynced(&cluster, 2)?, "all was synced");
+    std::fs::write(data(&cluster, 1).join("ottla-boot-id"), "an earlier boot")?;
+    for (node, is_lost) in [(1, false), (2, true), (3, false)] {
+        cluster.start_node(node)?;
+        wait_until("the node to be ready", LIMIT, || cluster.is_ready(node))?;
+        let log = std::fs::read_to_string(data(&cluster, node).with_file_name("log"))?;
+        ensure!(log.contains("the replica has less than it had") == is_lost, "node {node}");
+    }
+    cluster.wait_in_sync(TOPIC)?;
+    ensure!(crate::records_of(&cluster)? == 2);
+    cluster.stop()
+}
+
 /// A cluster whose nodes have a disk each, the power of which can be cut.
 struct Powered {
     cluster: Cluster,

@@ -4,7 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
 use ottla_testkit::{DiskCall, Folder, Node, NodeOptions, fail_disk_call, wait_until};
+use ottla_types::{NodeId, PartitionIndex};
 use serde_json::Value;
 
 use crate::brokers::{broker, controllers, start};
@@ -100,6 +102,33 @@ fn of_two_directories_with_one_partition_the_assigned_one_is_served() {
     let mut values: Vec<_> = succeeds(&consume, "").unwrap().lines().map(String::from).collect();
     values.sort();
     assert_eq!(values, ["value 0", "value 1"]);
+}
+
+#[test]
+fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
+    let folder = Folder::new("dirs")?;
+    let dirs = ["a", "b"].map(|dir| folder.path().join(dir));
+    let list = format!("{},{}", dirs[0].display(), dirs[1].display());
+    let mut node = running(NodeOptions::default().with("log.dirs", &list))?;
+    let bootstrap = node.bootstrap().to_owned();
+    // The log start offset is inside a batch, so the copy of the log cannot imply it.
+    for value in ["deleted\n", "deleted\nkept\n"] {
+        succeeds(&["-b", &bootstrap, "produce", "t"], value)?;
+    }
+    succeeds(&["-b", &bootstrap, "topic", "trim", "t", "--before", "2", "--yes"], "")?;
+    let target = dirs.iter().find(|dir| !dir.join("t-0").exists()).context("another directory")?;
+    let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let admin = Admin::new(Client::new(ClientOptions::new(vec![bootstrap.parse()?])));
+        anyhow::Ok(admin.move_replicas_to_dirs(NodeId(1), &moves).await?)
+    })?;
+    wait_until("the move", LIMIT, || target.join("t-0").exists())?;
+    node.kill9()?;
+    node.restart()?;
+    let read =
+        succeeds(&["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
+    ensure!(read == "kept\n", "{read}");
+    Ok(())
 }
 
 /// The partitions of a topic, as other brokers report them.

@@ -147,6 +147,37 @@ impl Full {
 }
 
 #[test]
+fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()> {
+    let folder = Folder::new("disk")?;
+    let Some(disk) = SmallDisk::mount(folder.path(), 8) else {
+        eprintln!("SKIPPED full link: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        return Ok(());
+    };
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let node = running(NodeOptions::default().with("ottla.http.listener", &http))?;
+    let mut full = Full { node, http };
+    full.ottla("topic create linked --config segment.bytes=1048576", "")?;
+    full.ottla("produce linked", "first\n")?;
+    full.node.stop()?;
+    let link = full.node.data().join("linked-0");
+    ensure!(std::process::Command::new("mv").args([&link, disk.path()]).status()?.success());
+    std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
+    full.node.restart()?;
+    full.fill_up("linked")?;
+    full.ottla("produce other", "record\n")?;
+    let (status, text) = http_get(&full.http, "/healthz")?;
+    ensure!(status == 503 && text.contains("symbolic link"), "{status} {text}");
+    full.ottla("topic alter linked --config retention.ms=1000", "")?;
+    wait_until("a healthy node", LIMIT, || {
+        http_get(&full.http, "/healthz").is_ok_and(|it| it.0 == 200)
+    })?;
+    full.ottla("produce linked", "last\n")?;
+    let output = full.node.process()?.output();
+    ensure!(!output.contains("the disk or its quota is full"), "{output}");
+    full.node.stop().map(drop)
+}
+
+#[test]
 fn a_queue_on_a_full_disk_confirms_only_what_it_has_stored() {
     let folder = Folder::new("disk").unwrap();
     let Some(disk) = SmallDisk::mount(folder.path(), 24) else {

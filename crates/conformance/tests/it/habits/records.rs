@@ -1,9 +1,15 @@
 //! Records that are written and read: bytes, offsets, limits, sequence numbers.
 
+use std::io::{Read as _, Write as _};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use ottla_codec::encode_to_bytes;
 use ottla_conformance::script::Side;
+use ottla_conformance::{RawClient, frame};
+use ottla_protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::{ApiKey, DeleteRecordsRequest, ProduceRequest};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::Kind;
 use ottla_types::Timestamp;
@@ -402,6 +408,42 @@ fn requests_that_read_the_high_watermark_see_what_was_acknowledged() -> Result<(
             }
         };
         ensure!(seen == end, "{seen} after the record before {end}");
+    }
+    Ok(())
+}
+
+/// Offset -1 means the high watermark when the request arrives, however long the fsync takes.
+#[test]
+fn delete_records_keeps_what_is_pipelined_after_it() -> Result<()> {
+    let mut world = World::start()?;
+    world.topic("t", 1, "")?;
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push_pair(Timestamp(1), None, Some(b"value"));
+    let partition_data =
+        [PartitionProduceData { index: 0, records: Some(batch.build()?.into()) }].into();
+    let topic = TopicProduceData { name: "t".into(), partition_data, ..Default::default() };
+    let produce = ProduceRequest {
+        acks: 1,
+        timeout_ms: 20_000,
+        topic_data: [topic].into(),
+        ..Default::default()
+    };
+    let produce = frame(ApiKey::Produce, 9, 1, &encode_to_bytes(&produce, 9)?)?;
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
+    let delete = DeleteRecordsRequest { topics, timeout_ms: 20_000 };
+    let delete = frame(ApiKey::DeleteRecords, 2, 1, &encode_to_bytes(&delete, 2)?)?;
+    let requests = [&produce[..], &delete, &produce].concat();
+    let mut stream = RawClient::connect(world.node.bootstrap())?.into_stream();
+    for last in (1..40).step_by(2) {
+        stream.write_all(&requests)?;
+        for _response in 0..3 {
+            let mut length = [0; 4];
+            stream.read_exact(&mut length)?;
+            stream.read_exact(&mut vec![0; usize::try_from(i32::from_be_bytes(length))?])?;
+        }
+        let fetched = world.fetch("t", last, "")?;
+        ensure!(fetched["logStartOffset"] == last, "the last record is {last}: {fetched}");
     }
     Ok(())
 }
