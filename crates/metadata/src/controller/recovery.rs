@@ -239,8 +239,13 @@ impl Op<'_> {
             accept(log) && !(has_silent && log.condition == LogCondition::Incomplete)
         };
         let rank = |log: &ReplicaLog| (log.length(), log.condition == LogCondition::Intact);
-        let (node, log) =
-            reported.filter(|(_, log)| accept(log)).max_by_key(|(_, log)| rank(log))?;
+        let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
+        // A log whose records were all deleted has no epochs, but everything before its end was committed.
+        let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
+        let deleted_to = emptied.map(|(_, log)| log.end).max().unwrap_or_default();
+        let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;
+        let current = accepted.into_iter().filter(|(_, log)| is_current(log));
+        let (node, log) = current.max_by_key(|(_, log)| rank(log))?;
         Some(Choice { node, directory: log.directory, recovery: LeaderRecovery::Recovering })
     }
 

@@ -48,6 +48,7 @@ pub(super) fn request(line: &str, image: &ClusterImage) -> Request {
 }
 
 /// The report of a line such as `log t-0 by=2 epochs=3:70,1:40 uncertain`: leader epochs with their end offsets.
+/// `emptied=70` is a log whose records were all deleted.
 pub(super) fn log(line: &str, image: &ClusterImage) -> ((NodeId, BrokerEpoch), ReplicaLog) {
     let words = Words(line.split_whitespace().collect());
     let (topic, partition) = words.0.get(1).unwrap().rsplit_once('-').unwrap();
@@ -61,7 +62,8 @@ pub(super) fn log(line: &str, image: &ClusterImage) -> ((NodeId, BrokerEpoch), R
         let (epoch, end) = pair.split_once(':').unwrap();
         log.epochs.push((LeaderEpoch(epoch.parse().unwrap()), Offset(end.parse().unwrap())));
     }
-    log.end = log.epochs.first().map_or(Offset::ZERO, |(_, end)| *end);
+    let emptied = Offset(words.number("emptied").unwrap_or(0));
+    log.end = log.epochs.first().map_or(emptied, |(_, end)| *end);
     if words.has("uncertain") {
         log.condition = LogCondition::Uncertain;
     } else if words.has("incomplete") {
