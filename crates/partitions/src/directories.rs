@@ -358,7 +358,7 @@ impl<S: Storage> LogDirectories<S> {
             // A clean start trusts the checkpoints.
             let done = checked && dir.checkpoints.lock().are_written();
             let Some(log) = dir.online().filter(|_| done) else { continue };
-            if let Some(Err(error)) = epoch.map(|epoch| self.store_sizes(place, log, epoch)) {
+            if let Err(error) = self.store_sizes(place, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "cannot store the sizes of the logs");
             }
             if let Err(error) = log.write_clean_mark(CleanShutdown { broker_epoch: epoch }) {

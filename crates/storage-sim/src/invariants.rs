@@ -112,6 +112,8 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
         .filter(|it| it.directory == DirectoryId::LOST && broker.process.is_alive());
     for (topic, index) in lost.filter_map(|it| Some((image.topic_by_id(it.topic)?, it.partition))) {
         let name = TopicPartition::new(topic.name.clone(), index);
+        let is_trusted = (topic.partitions.get(&index))
+            .is_none_or(|it| it.counts_on(id) || it.last_known_elr.contains(&id));
         let excused = world.with(|state| {
             state.history.has_lost_replicas = true;
             let history = state.history.of((topic.id, index));
@@ -120,7 +122,9 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
                 history.committed_end() == Offset::ZERO || history.lost_when_new.contains(&id);
             history.lost_when_new.extend(is_new.then_some(id));
             let was_removed = history.removed_from == Some(id);
-            is_new || was_removed || state.host(id).has_io_error
+            // The checkpoints may still have the lines of an earlier replica with this name.
+            let is_uncreated = !is_trusted && !history.promised.contains_key(&id);
+            is_new || is_uncreated || was_removed || state.host(id).has_io_error
         });
         world.count("replicas reported as lost", 1);
         if !excused {

@@ -66,19 +66,19 @@ impl Line {
 /// The content of the file.
 struct SizesFile {
     /// That of the clean-shutdown marker that was written with it.
-    epoch: BrokerEpoch,
+    epoch: Option<BrokerEpoch>,
     lines: Vec<Line>,
 }
 
 impl SizesFile {
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.strip_prefix(&format!("{VERSION} "))?.lines();
-        let epoch = BrokerEpoch(lines.next()?.parse().ok()?);
+        let epoch = BrokerEpoch::from_wire(lines.next()?.parse().ok()?);
         Some(Self { epoch, lines: lines.map(Line::parse).collect::<Option<_>>()? })
     }
 
     fn render(&self) -> String {
-        let mut text = format!("{VERSION} {}\n", self.epoch);
+        let mut text = format!("{VERSION} {}\n", self.epoch.map_or(-1, BrokerEpoch::to_wire));
         for Line { partition, size, checkpointed: [recovery_point, cleaned_to] } in &self.lines {
             let LogSize { first, bytes } = size;
             writeln!(text, "{partition} {first} {bytes} {recovery_point} {cleaned_to}")
@@ -93,7 +93,11 @@ impl<S: Storage> LogDirectory<S> {
     ///
     /// # Errors
     /// The disk failed or is full.
-    pub fn write_sizes(&self, epoch: BrokerEpoch, sizes: LogSizes) -> Result<(), DirectoryError> {
+    pub fn write_sizes(
+        &self,
+        epoch: Option<BrokerEpoch>,
+        sizes: LogSizes,
+    ) -> Result<(), DirectoryError> {
         let checkpointed = self.checkpointed()?;
         let line =
             |(partition, size)| Line { checkpointed: checkpointed(&partition), partition, size };
@@ -155,8 +159,7 @@ impl<S: Storage> LogDirectory<S> {
         let text = self.storage.read_small(&path).map_err(|error| disk(&path, error))?;
         let Some(text) = text else { return Ok(None) };
         let marker = self.read_text(CLEAN_SHUTDOWN_FILE)?.map(|text| CleanShutdown::parse(&text));
-        let is_current =
-            |file: &SizesFile| marker.is_none_or(|it| it.broker_epoch == Some(file.epoch));
+        let is_current = |file: &SizesFile| marker.is_none_or(|it| it.broker_epoch == file.epoch);
         match SizesFile::parse(&String::from_utf8_lossy(&text)).filter(is_current) {
             None => self.remove_sizes().map(|()| None),
             file => Ok(file),

@@ -32,7 +32,7 @@ fn stopped() -> LogDirectory<SimStorage> {
         );
         (partition, LogSize::of(&log.unwrap()))
     };
-    directory.write_sizes(BrokerEpoch(7), [name(0), name(1)].map(size).into()).unwrap();
+    directory.write_sizes(Some(BrokerEpoch(7)), [name(0), name(1)].map(size).into()).unwrap();
     mark(&directory, 7);
     directory
 }

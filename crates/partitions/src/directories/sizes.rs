@@ -14,13 +14,17 @@ impl<S: Storage> LogDirectories<S> {
         &self,
         place: usize,
         dir: &LogDirectory<S>,
-        epoch: BrokerEpoch,
+        epoch: Option<BrokerEpoch>,
     ) -> Result<(), DirectoryError> {
         let here = self.partitions.all().into_iter().filter(|it| it.directory() == place);
         let sizes = here.filter_map(|it| {
             Some((it.topic_partition().clone(), it.with_log(|log| LogSize::of(log))?))
         });
-        dir.write_sizes(epoch, sizes.collect())
+        // A log that is missing may be restored.
+        let mut all =
+            self.dirs.get(place).map(|it| it.left.lock().sizes.clone()).unwrap_or_default();
+        all.extend(sizes);
+        dir.write_sizes(epoch, all)
     }
 
     /// Drops all sizes but those of offline partitions, before the logs of the `opening` ones change.

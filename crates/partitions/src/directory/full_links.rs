@@ -5,20 +5,30 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_log::{Shortage, Storage};
+use ottla_log::storage::if_exists;
+use ottla_log::{Shortage, Storage, StorageFile as _};
 use ottla_sys::threads::Mutex;
 
 use super::Directory;
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
-/// The paths of the links whose targets are full.
-pub(super) type FullLinks = Mutex<BTreeMap<PartitionId, PathBuf>>;
+/// The links whose targets are full.
+#[derive(Debug, Default)]
+pub(super) struct FullLinks {
+    paths: Mutex<BTreeMap<PartitionId, PathBuf>>,
+    /// Whether there has been one, so that appends otherwise take no lock.
+    any: AtomicBool,
+}
 
 /// A target has space again once this fraction of its file system is free, or [`RESUME_BYTES_MAX`].
 const RESUME_FRACTION: u64 = 16;
 const RESUME_BYTES_MAX: u64 = 64 << 20;
+
+/// Recovery removes it by its suffix.
+const PROBE_FILE: &str = "ottla-probe.tmp";
 
 impl<S: Storage> Directory<S> {
     /// As [`Directory::report`], for an error of a partition's own files.
@@ -31,7 +41,8 @@ impl<S: Storage> Directory<S> {
         if !is_elsewhere {
             return self.report(error);
         }
-        if self.full_links.lock().insert(partition.id(), path.clone()).is_none() {
+        self.full_links.any.store(true, Ordering::Release);
+        if self.full_links.paths.lock().insert(partition.id(), path.clone()).is_none() {
             tracing::error!(
                 path = %path.display(),
                 "the disk behind a partition's symbolic link is full (No space left on device): its records are rejected \
@@ -43,24 +54,40 @@ impl<S: Storage> Directory<S> {
 
     /// Whether a partition's link leads to a full disk.
     pub(crate) fn has_full_link(&self, partition: PartitionId) -> bool {
-        self.full_links.lock().contains_key(&partition)
+        self.full_links.any.load(Ordering::Acquire)
+            && self.full_links.paths.lock().contains_key(&partition)
     }
 
     /// The partitions whose links lead to a full disk.
     pub(crate) fn full_links(&self) -> Vec<PartitionId> {
-        self.full_links.lock().keys().copied().collect()
+        self.full_links.paths.lock().keys().copied().collect()
     }
 
     /// Forgets the links whose targets have space again, or that are gone.
     pub(super) fn check_full_links(&self) {
-        let all = self.full_links.lock().clone();
+        let all = self.full_links.paths.lock().clone();
         for (partition, path) in all {
-            let space = self.storage().and_then(|storage| storage.space(&path).ok()?);
-            if space.is_none_or(|it| RESUME_BYTES_MAX.min(it.total / RESUME_FRACTION) <= it.usable)
-            {
-                self.full_links.lock().remove(&partition);
+            // After another error the partition's own writes show whether its disk has failed.
+            let probed = self.storage().map_or(Ok(()), |storage| probe(storage, &path));
+            if !probed.is_err_and(|error| Shortage::of(&error).is_some()) {
+                self.full_links.paths.lock().remove(&partition);
                 tracing::info!(path = %path.display(), "the disk behind a partition's symbolic link has space again");
             }
         }
     }
+}
+
+/// Only an allocation shows whether a quota or the inodes are still exhausted.
+fn probe<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
+    let Some(space) = storage.space(dir)? else { return Ok(()) };
+    let needed = RESUME_BYTES_MAX.min(space.total / RESUME_FRACTION);
+    if space.usable < needed {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    let path = dir.join(PROBE_FILE);
+    if_exists(storage.remove_file(&path))?;
+    let file = storage.create(&path)?;
+    let allocated = file.allocate(needed);
+    // XFS frees the blocks of a removed file only in the background.
+    file.set_len(0).and_then(|()| storage.remove_file(&path)).and(allocated)
 }

@@ -155,10 +155,7 @@ impl<S: Storage> Partition<S> {
         space: Space,
         now: WallTime,
     ) -> Few<Result<Appended, Refusal>> {
-        let full = !match space {
-            Space::Free => self.directory.load().admits_records(),
-            Space::Reserved => self.directory.load().admits_internal_records(),
-        };
+        let full = !self.admits_records(space == Space::Reserved);
         let mut state = self.state.lock();
         let Some(replica) = &mut state.replica else {
             return refuse_all(run, ErrorCode::UnknownTopicOrPartition);

@@ -81,6 +81,17 @@ impl<S: Storage> Partition<S> {
         }
     }
 
+    /// Whether the disk has space for records; those of internal topics may use the reserve.
+    pub(super) fn admits_records(&self, is_internal: bool) -> bool {
+        let directory = self.directory.load();
+        !directory.has_full_link(self.id())
+            && if is_internal {
+                directory.admits_internal_records()
+            } else {
+                directory.admits_records()
+            }
+    }
+
     /// The error for records that are not offered to a full disk.
     pub(super) fn disk_full(at: Offset) -> AppendError {
         AppendError::NoSpace { at, source: io::ErrorKind::StorageFull.into() }

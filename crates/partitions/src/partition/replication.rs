@@ -149,11 +149,7 @@ impl<S: Storage> Partition<S> {
         now: WallTime,
     ) -> Result<bool, FollowError> {
         let internal = is_internal(self.topic());
-        let admits = || match internal {
-            true => self.directory.load().admits_internal_records(),
-            false => self.directory.load().admits_records(),
-        };
-        let full = !fetched.records.is_empty() && !admits();
+        let full = !fetched.records.is_empty() && !self.admits_records(internal);
         if full {
             fetched.records.clear();
         }

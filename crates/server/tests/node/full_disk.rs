@@ -149,7 +149,7 @@ impl Full {
 #[test]
 fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()> {
     let folder = Folder::new("disk")?;
-    let Some(disk) = SmallDisk::mount(folder.path(), 8) else {
+    let Some(disk) = SmallDisk::mount(folder.path(), 16) else {
         eprintln!("SKIPPED full link: a tmpfs cannot be mounted here (CI: {})", is_ci());
         return Ok(());
     };
@@ -164,6 +164,8 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
     full.node.restart()?;
     full.fill_up("linked")?;
+    // Otherwise a leader would go on acknowledging records while it hands over.
+    ensure!(full.run(&["produce", "linked"], "small\n")?.code != Some(0), "a record was accepted");
     full.ottla("produce other", "record\n")?;
     let (status, text) = http_get(&full.http, "/healthz")?;
     ensure!(status == 503 && text.contains("symbolic link"), "{status} {text}");

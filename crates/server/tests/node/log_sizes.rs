@@ -67,6 +67,23 @@ fn logs_that_were_compacted_offline_are_served() -> Result<()> {
 }
 
 #[test]
+fn a_log_that_was_missing_and_is_restored_without_a_segment_is_replicated_again() -> Result<()> {
+    let mut stopped = Stopped::new()?;
+    // It was shut down last, so it is elected first.
+    let broker = &mut stopped.brokers[1];
+    let (directory, backup) = (broker.data().join("t-0"), broker.folder().join("backup"));
+    std::fs::rename(&directory, &backup)?;
+    broker.restart()?;
+    let process = broker.process()?;
+    wait_until("the loss", LIMIT, || process.output().contains("has less than it had"))?;
+    broker.stop()?;
+    std::fs::remove_file(backup.join("00000000000000000002.log"))?;
+    std::fs::rename(&backup, &directory)?;
+    ensure!(stopped.offsets()? == "0 1 2 3 4 5 6 7 ");
+    wait_until("the segment", LIMIT, || directory.join("00000000000000000002.log").exists())
+}
+
+#[test]
 fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accepted() -> Result<()>
 {
     let mut stopped = Stopped::new()?;
