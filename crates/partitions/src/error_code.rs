@@ -43,6 +43,8 @@ pub fn append_refusal(error: &AppendError) -> Refusal {
             "the broker is out of disk space or file descriptors; see its log",
         ),
         Blame::Client | Blame::Bug => Refusal::with_string(code, error.to_string()),
+        // The cause was logged when the log failed.
+        _ if matches!(error, AppendError::Failed) => Refusal::new(code),
         Blame::Operator | Blame::Disk => {
             tracing::error!(%error, source = std::error::Error::source(error), "append failed");
             Refusal::new(code)
