@@ -123,7 +123,8 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
             history.lost_when_new.extend(is_new.then_some(id));
             let was_removed = history.removed_from == Some(id);
             // The checkpoints may still have the lines of an earlier replica with this name.
-            let is_uncreated = !is_trusted && !history.promised.contains_key(&id);
+            let is_uncreated = !is_trusted
+                && history.promised.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
         });
         world.count("replicas reported as lost", 1);

@@ -254,7 +254,11 @@ impl Op<'_> {
         let Some(state) = topic.partitions.get(&key.1) else { return false };
         let mut change = Change::new(state, key.0, key.1);
         change.restart_with(choice.node, choice.recovery);
-        change.directory = Some((choice.node, choice.directory));
+        // An online directory may have been assigned since the report, for a move that the broker now completes.
+        let assigned = self.image.broker(choice.node).zip(state.directory(choice.node));
+        if !assigned.is_some_and(|(broker, id)| id.is_real() && broker.has_online_dir(id)) {
+            change.directory = Some((choice.node, choice.directory));
+        }
         let Some(record) = change.build(self, Acceptable::default()) else { return false };
         self.push(record);
         self.recoveries.partitions.remove(&key);
