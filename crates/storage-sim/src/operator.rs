@@ -71,6 +71,7 @@ fn operate(
         Operation::AlterConfig => {
             let (key, values) = random(|random| *random.choose(&TOPIC_CONFIGS));
             let value = draw_config(world, key, values);
+            tracing::info!("{key}={value}");
             world.with(|it| it.history.policies.entry(id.0).or_default().note(key, value));
             let change = (key.to_owned(), ConfigOp::Set(Some(value.to_owned())));
             let resources = vec![(ConfigResource::topic(&name), vec![change])];
