@@ -65,9 +65,10 @@ impl<S: Storage> LogDirectories<S> {
             all.swap(0, best);
         }
         let Some(found) = all.into_iter().next() else { return OnDisk::Nothing };
-        // An offline directory may still have the original log, with more records.
-        if found.future
-            && let Err(error) = self.check_complete()
+        // An offline directory may have the real log, if this is the copy of a move or the remains of a failed creation.
+        let is_misplaced = wanted.expected && known != Some(found.place);
+        if let Err(error) = self.check_complete()
+            && (found.future || is_misplaced && !self.may_have_records(&found))
         {
             return OnDisk::Failed(error, None);
         }

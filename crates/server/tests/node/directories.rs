@@ -105,6 +105,32 @@ fn of_two_directories_with_one_partition_the_assigned_one_is_served() {
 }
 
 #[test]
+fn an_empty_directory_is_not_served_while_the_assigned_log_directory_is_offline() -> Result<()> {
+    let folder = Folder::new("dirs")?;
+    let [first, second, away] = ["a", "b", "away"].map(|dir| folder.path().join(dir));
+    let list = format!("{},{}", first.display(), second.display());
+    let mut node = running(NodeOptions::default().with("log.dirs", &list))?;
+    let bootstrap = node.bootstrap().to_owned();
+    succeeds(&["-b", &bootstrap, "topic", "create", "t", "--partitions", "2"], "")?;
+    let index = if second.join("t-0").exists() { "0" } else { "1" };
+    let produce = ["-b", &bootstrap, "--timeout", "3", "produce", "t", "--partition", index];
+    succeeds(&produce, "kept\n")?;
+    node.stop()?;
+    std::fs::create_dir(first.join(format!("t-{index}")))?;
+    std::fs::rename(&second, &away)?;
+    std::fs::write(&second, "no directory")?;
+    node.restart()?;
+    ensure!(ottla_with(&produce, "at offset 0 again\n")?.code != Some(0));
+    node.stop()?;
+    std::fs::remove_file(&second)?;
+    std::fs::rename(&away, &second)?;
+    node.restart()?;
+    let consume = ["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"];
+    ensure!(succeeds(&consume, "")? == "kept\n");
+    Ok(())
+}
+
+#[test]
 fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     let folder = Folder::new("dirs")?;
     let dirs = ["a", "b"].map(|dir| folder.path().join(dir));
