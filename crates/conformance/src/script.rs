@@ -230,7 +230,15 @@ impl Side {
     fn named(&self, json: Json) -> Json {
         match json {
             Json::Array(items) => items.into_iter().map(|i| self.named(i)).collect(),
-            Json::Object(fields) => fields.into_iter().map(|(k, v)| (k, self.named(v))).collect(),
+            // The digits of a port may occur in the hexadecimal bytes of records.
+            Json::Object(fields) => fields
+                .into_iter()
+                .map(
+                    |(k, v)| {
+                        if k == "records" && v.is_string() { (k, v) } else { (k, self.named(v)) }
+                    },
+                )
+                .collect(),
             Json::Number(number) => {
                 let name = self.own.iter().find(|(value, _)| number.to_string() == *value);
                 name.map_or(Json::Number(number), |(_, name)| (*name).into())
