@@ -4,10 +4,11 @@
 //! for an outgoing connection. So these ports are below the kernel's range, in blocks. The first port of a block is
 //! kept open as long as this process lives, which reserves the block against other processes that use this module.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
+use socket2::{Domain, Socket, Type};
 
 /// Lowest port of the blocks, and the start of Linux's own range (`ip_local_port_range`).
 const LOWEST: u16 = 10_240;
@@ -39,7 +40,7 @@ impl Ports {
             }
             let port = self.next;
             self.next += 1;
-            if listen(port).is_some() {
+            if is_free(port) {
                 return Ok(port);
             }
         }
@@ -62,6 +63,17 @@ impl Ports {
     }
 }
 
+/// The probe does not listen: a child that another thread is just starting has a copy of the socket until it executes its
+/// program, and only a listening one would keep the port's user out.
+fn is_free(port: u16) -> bool {
+    let bind = || {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())
+    };
+    bind().is_ok()
+}
+
 fn listen(port: u16) -> Option<TcpListener> {
     TcpListener::bind(("127.0.0.1", port)).ok()
 }
@@ -79,6 +91,25 @@ mod tests {
         assert!(
             ports.iter().all(|port| (LOWEST..HIGHEST).contains(port) && listen(*port).is_some())
         );
+    }
+
+    #[test]
+    fn a_port_with_a_listener_is_not_free() {
+        let port = free_port().unwrap();
+        let _listener = listen(port).unwrap();
+        assert!(!is_free(port));
+    }
+
+    #[test]
+    fn a_port_can_be_used_while_children_are_started() {
+        std::thread::scope(|scope| {
+            let start = || std::process::Command::new("true").status().unwrap();
+            let children = scope.spawn(move || (0..100).all(|_| start().success()));
+            // Eight blocks at most, which the other tests of a busy machine can spare.
+            let ports: Vec<u16> = (0..500).map(|_| free_port().unwrap()).collect();
+            assert_eq!(ports.into_iter().find(|port| listen(*port).is_none()), None);
+            assert!(children.join().unwrap());
+        });
     }
 
     #[test]
