@@ -117,6 +117,9 @@ impl<S: Storage> LogDirectory<S> {
         let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk(path, e))?;
         let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk(path, e))?;
         let _lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
+        // A killed process may have renamed a checkpoint or a partition without a sync. A power cut must not undo what
+        // this one builds on.
+        sync_names(&*storage, path).map_err(|e| disk(path, e))?;
         let (path, guard, reserve) = (path.to_path_buf(), Arc::default(), Arc::new(reserve));
         let mut directory =
             Self { storage, path, meta: None, guard, replayed: None, reserve, _lock };

@@ -480,6 +480,11 @@ impl<S: Storage> Recovery<S> {
             steps.extend(rebuilt.map(Step::WriteIndexes));
         }
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
+        if !info.clean && info.recovery_point < log_start {
+            // The log counts as durable up to its start, which only names may show that the killed
+            // process has not synced.
+            steps.extend([Step::SyncTopicId, Step::SyncNames]);
+        }
         segments.shrink_to_fit();
         // A clean shutdown does not write a log that was never used, so it may never have been
         // synced.

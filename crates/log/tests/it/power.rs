@@ -76,6 +76,37 @@ fn a_new_directory_has_a_durable_name() {
 }
 
 #[test]
+fn a_start_makes_the_names_of_a_killed_process_durable() {
+    let storage = Arc::new(SimStorage::new());
+    let (path, renamed) = (Path::new("kafka"), Path::new("kafka/t-0.1-delete"));
+    drop(LogDirectory::open(Arc::clone(&storage), path).unwrap());
+    storage.create_dir(renamed).unwrap();
+    let storage = Arc::new(storage.kill());
+    assert!(storage.crash(CrashMode::Nothing).list(renamed).is_err());
+    LogDirectory::open(Arc::clone(&storage), path).unwrap();
+    storage.crash(CrashMode::Nothing).list(renamed).unwrap();
+}
+
+#[test]
+fn a_log_that_was_killed_while_it_started_over_is_as_durable_as_it_says() {
+    let (settings, mut restarted) = (Arc::new(config()), 0);
+    for step in 1.. {
+        let (storage, mut log) = create(config());
+        storage.lose_power_at_step(storage.steps() + step);
+        if log.truncate_fully(Offset(9), at(5)).is_ok() {
+            break;
+        }
+        let killed = Arc::new(storage.kill());
+        LogDirectory::open(Arc::clone(&killed), Path::new(PARENT)).unwrap();
+        let (log, _) = try_open(&killed, &settings, false, 0, false).unwrap();
+        let (found, _) = reopen(&killed.crash(CrashMode::Nothing), &settings, false, 0);
+        assert_eq!(found.end_offset(), log.flushed_to(), "step {step}");
+        restarted += usize::from(log.flushed_to() == Offset(9));
+    }
+    assert!(1 < restarted);
+}
+
+#[test]
 fn a_truncation_cut_short_leaves_no_gap() {
     let made = || {
         let (storage, mut log) = create(small_segments());
