@@ -311,18 +311,16 @@ impl<S: Storage> LogDirectories<S> {
     /// names a directory in which something else could not be closed.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
         let epoch = epoch.filter(|_| !self.has_falsely_eligible_replicas());
-        let futures_closed = self.close_moves();
+        self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();
         }
-        let may_be_clean =
-            |dir: &DataDir<S>| !dir.is_offline() && Some(Path::new(&dir.path)) != unclean;
+        let may_be_clean = |dir: &DataDir<S>| {
+            !dir.is_offline()
+                && !dir.has_unclosed_log.load(Ordering::Acquire)
+                && Some(Path::new(&dir.path)) != unclean
+        };
         let mut clean: Vec<bool> = self.dirs.iter().map(may_be_clean).collect();
-        for (place, closed) in futures_closed {
-            if let Some(clean) = clean.get_mut(place) {
-                *clean &= closed;
-            }
-        }
         for (dir, _) in self.shortages().into_iter().filter(|(_, it)| *it == Shortage::Space) {
             tracing::warn!(
                 dir,
@@ -349,7 +347,10 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
-        self.finish_deletions();
+        // A deleted log was not closed, and the next start may find it under its own name.
+        for place in self.finish_deletions() {
+            clean.get_mut(place).into_iter().for_each(|clean| *clean = false);
+        }
         self.write_checkpoints();
         for ((place, dir), _) in self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
         {

@@ -67,6 +67,8 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) cut_at_gap: Mutex<BTreeSet<TopicPartition>>,
     /// Whether the last run closed all logs.
     clean: bool,
+    /// A future log was left with unsynced records, so no clean shutdown mark may be written.
+    pub(super) has_unclosed_log: AtomicBool,
     /// Broker epoch in the clean shutdown mark, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
     pub(super) left: Mutex<Left>,
@@ -154,6 +156,7 @@ impl<S: Storage> DataDir<S> {
             boot_id: Mutex::new(boot_id),
             cut_at_gap: Mutex::default(),
             clean: mark.is_some(),
+            has_unclosed_log: AtomicBool::new(false),
             previous_epoch: mark.and_then(|mark| mark.broker_epoch),
             left: Mutex::new(left),
             checkpoints: Mutex::new(checkpoints),
@@ -385,7 +388,7 @@ fn is_after_recovery_point(error: &OpenError) -> bool {
 
 fn read_left<S: Storage>(log: &LogDirectory<S>) -> Result<Left, DirectoryError> {
     let (dirs, unreachable) = log.scan()?;
-    let (mut left, mut deleted) = (Left { unreachable, ..Left::default() }, Vec::new());
+    let mut left = Left { unreachable, ..Left::default() };
     for dir in dirs {
         match dir.kind {
             PartitionDirKind::Live(partition) if &*partition.topic != METADATA_TOPIC => {
@@ -395,25 +398,15 @@ fn read_left<S: Storage>(log: &LogDirectory<S>) -> Result<Left, DirectoryError> 
                 let other = left.futures.insert(partition.clone(), dir.path);
                 left.surplus.extend(other.map(|path| (partition, path)));
             }
-            PartitionDirKind::Deleted => deleted.push(dir.path),
+            PartitionDirKind::Deleted => {
+                if let Err(error) = log.storage().remove_dir_all(&dir.path) {
+                    tracing::warn!(path = %dir.path.display(), %error, "cannot be removed");
+                }
+            }
             PartitionDirKind::Live(_) | PartitionDirKind::Stray => {}
         }
     }
-    remove_deleted(log, &deleted);
     Ok(left)
-}
-
-/// Removes `-delete` directories. The last run may have been killed before it synced their names; a power cut would then
-/// bring an old name back, with only some of the files.
-fn remove_deleted<S: Storage>(log: &LogDirectory<S>, paths: &[PathBuf]) {
-    if let Some(Err(error)) = paths.first().map(|_| log.storage().sync_dir(log.path())) {
-        return tracing::warn!(dir = %log.path().display(), %error, "-delete directories cannot be removed");
-    }
-    for path in paths {
-        if let Err(error) = log.storage().remove_dir_all(path) {
-            tracing::warn!(path = %path.display(), %error, "cannot be removed");
-        }
-    }
 }
 
 /// Checks segments on several threads; usually there is only one segment.
@@ -443,24 +436,5 @@ fn log_recovery<S: Storage>(log: &PartitionLog<S>, report: &RecoveryReport, info
     }
     if let Some(expected) = report.ends_before {
         tracing::error!(%partition, %end, %expected, "the log has lost records that were synced");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_log::storage::{Fault, SimStorage};
-
-    use super::*;
-
-    #[test]
-    fn a_deleted_directory_is_removed_only_once_its_name_is_durable() {
-        let log = LogDirectory::open(Arc::new(SimStorage::new()), Path::new("/data")).unwrap();
-        let path = log.path().join("t-0.1-delete");
-        log.storage().create_dir(&path).unwrap();
-        log.storage().inject(Fault::any().out_of_descriptors());
-        for is_kept in [true, false] {
-            remove_deleted(&log, std::slice::from_ref(&path));
-            assert_eq!(log.storage().list(&path).is_ok(), is_kept);
-        }
     }
 }

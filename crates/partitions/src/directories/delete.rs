@@ -66,9 +66,11 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Repeats the deletions that a shortage has interrupted.
-    pub(super) fn finish_deletions(&self) {
-        self.deletions.lock().retain(|deletion| self.attempt(deletion).is_err());
+    /// Repeats the deletions that a shortage has interrupted; returns the log directories of those that failed again.
+    pub(super) fn finish_deletions(&self) -> Vec<usize> {
+        let mut pending = self.deletions.lock();
+        pending.retain(|deletion| self.attempt(deletion).is_err());
+        pending.iter().map(|deletion| deletion.place).collect()
     }
 
     /// Makes sure that no deleted log has a partition's name any more.

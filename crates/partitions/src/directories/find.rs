@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use ottla_log::{LogSize, OpenError, PartitionLog, Storage, UnrecoveredLog};
+use ottla_log::{Checkpoint, LogSize, OpenError, OpenInfo, PartitionLog, Storage, UnrecoveredLog};
 use ottla_sys::threads::{self, Mutex};
 use ottla_types::{DirectoryId, Offset};
 
@@ -12,6 +12,7 @@ use super::LogDirectories;
 use super::assignments::unstarved;
 use super::data_dir::{DataDir, FoundLog, open_error};
 use super::open::Wanted;
+use crate::partition::{Partition, PartitionConfig};
 
 /// What the disks have of a partition.
 pub(super) enum OnDisk<S: Storage> {
@@ -91,6 +92,34 @@ impl<S: Storage> LogDirectories<S> {
         }
         dir.left.lock().logs(found.future).remove(&wanted.name);
         OnDisk::Unrecovered(Box::new(found))
+    }
+
+    /// Opens the future log of an open partition, so that its move can go on.
+    pub(super) fn recover_future(
+        &self,
+        partition: &Partition<S>,
+        config: &PartitionConfig,
+        place: usize,
+        path: &Path,
+    ) -> Result<PartitionLog<S>, String> {
+        let dir = self.dirs.get(place).and_then(|dir| Some((dir, dir.online()?.storage().clone())));
+        let (dir, storage) = dir.ok_or("its log directory is offline")?;
+        let name = partition.topic_partition();
+        let info = dir.info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
+        // The copy may be truncated from now on.
+        let limit = |which| {
+            Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
+        };
+        self.lower_checkpoints(place, name, limit).map_err(|error| error.to_string())?;
+        // Only its own recovery point is trusted. The power may have failed several starts ago, while the partition was
+        // offline, and a copy has no gaps between its segments, even of a compacted log.
+        let opened =
+            UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
+        let recover = |log: UnrecoveredLog<S>| {
+            log.topic_id().map(|_| log.after_power_loss().recover()).transpose()
+        };
+        let recovered = opened.and_then(recover).inspect_err(|error| dir.report(error));
+        Ok(recovered.map_err(|error| error.to_string())?.ok_or("it has no topic id")?.0)
     }
 
     /// False if a directory is certainly of another topic, or has never held a record.

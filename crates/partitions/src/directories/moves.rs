@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_log::storage::if_exists;
 use ottla_log::{
-    Checkpoint, FsStorage, LogError, RelocateError, Relocation, Shortage, Storage, UnrecoveredLog,
-    future_dir_name,
+    Checkpoint, FsStorage, LogError, RelocateError, Relocation, Shortage, Storage, future_dir_name,
 };
 use ottla_sys::threads::Mutex;
 use ottla_types::{DirectoryId, ErrorCode, Offset, TopicPartition, Uuid};
@@ -65,8 +64,8 @@ pub(crate) struct Move<S: Storage> {
     /// Size and end offset of the future log, for tools.
     end: AtomicU64,
     bytes: AtomicU64,
-    /// Its recovery point, for the checkpoint.
-    synced: AtomicU64,
+    /// Its recovery point, for the checkpoint. It is 0 until the log is closed, because the copy follows truncations.
+    closed_at: AtomicU64,
     /// Whether the controller was told of the new directory.
     announced: AtomicBool,
 }
@@ -265,7 +264,7 @@ impl<S: Storage> LogDirectories<S> {
             target,
             end: AtomicU64::new(relocation.future().end_offset().0),
             bytes: AtomicU64::new(relocation.future().size_bytes() as u64),
-            synced: AtomicU64::new(relocation.future().recovery_point().0),
+            closed_at: AtomicU64::new(0),
             announced: AtomicBool::new(false),
             state: Mutex::new(State {
                 relocation: Some(relocation),
@@ -282,22 +281,18 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         for (target, dir) in self.dirs.iter().enumerate() {
             let Some(path) = dir.left.lock().futures.remove(name) else { continue };
-            let Some(log) = dir.online() else { continue };
+            if dir.is_offline() {
+                continue;
+            }
             if target == partition.directory() || self.move_of(partition).is_some() {
                 self.delete_log(target, name, path);
                 continue;
             }
-            let info = dir.info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
-            let opened = UnrecoveredLog::open(log.storage().clone(), path.clone(), info);
-            let opened =
-                opened.map(|log| if dir.lost_power { log.after_power_loss() } else { log });
-            let opened = opened.and_then(|log| log.topic_id().map(|_| log.recover()).transpose());
-            let opened = opened.inspect_err(|error| dir.report(error));
-            let resumed = opened.map_err(|error| error.to_string()).and_then(|opened| {
-                let (future, _) = opened.ok_or("it has no topic id")?;
-                let resumed = partition.with_log(|source| Relocation::resume(future, source));
-                resumed.transpose().map_err(|error| error.to_string())
-            });
+            let resumed =
+                self.recover_future(partition, config, target, &path).and_then(|future| {
+                    let resumed = partition.with_log(|source| Relocation::resume(future, source));
+                    resumed.transpose().map_err(|error| error.to_string())
+                });
             match resumed {
                 Ok(Some(relocation)) => {
                     tracing::info!(partition = %name, to = dir.path, "a replica goes on moving");
@@ -325,7 +320,6 @@ impl<S: Storage> LogDirectories<S> {
             entry.end.store(relocation.future().end_offset().0, Ordering::Release);
             let bytes = relocation.future().size_bytes() as u64;
             entry.bytes.store(bytes, Ordering::Release);
-            entry.synced.store(relocation.future().recovery_point().0, Ordering::Release);
         }
         match stepped {
             Ok(step) => step,
@@ -439,8 +433,7 @@ impl<S: Storage> LogDirectories<S> {
         self.note_move_error(&entry.partition, entry.target, error);
         if source_failed {
             // Between the two renames the copy may be the only log; the next start finds out.
-            state.relocation = None;
-            self.unregister_move(entry);
+            self.leave_future(entry, state);
         } else {
             self.cancel_move(entry, state);
         }
@@ -520,29 +513,45 @@ impl<S: Storage> LogDirectories<S> {
         for entry in self.active_moves() {
             let mut state = entry.state.lock();
             let affected = entry.target == place || entry.partition.directory() == place;
-            if affected && state.relocation.take().is_some() {
-                self.unregister_move(&entry);
+            if affected && state.relocation.is_some() {
+                self.leave_future(&entry, &mut state);
                 self.withdraw_announcement(&entry);
             }
         }
     }
 
-    /// Closes the future logs for a clean shutdown; returns for each directory whether that succeeded.
-    pub(super) fn close_moves(&self) -> Vec<(usize, bool)> {
-        let mut closed = Vec::new();
+    /// Ends a move, and leaves its future log as it is for the next start.
+    fn leave_future(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
+        state.relocation = None;
+        self.note_unclosed_log(entry.target);
+        self.unregister_move(entry);
+    }
+
+    fn note_unclosed_log(&self, place: usize) {
+        self.dirs.get(place).inspect(|dir| dir.has_unclosed_log.store(true, Ordering::Release));
+    }
+
+    /// Closes the future logs for a clean shutdown.
+    pub(super) fn close_moves(&self) {
         for entry in self.active_moves() {
-            let mut state = entry.state.lock();
-            let Some(relocation) = state.relocation.take() else { continue };
-            closed.push((entry.target, relocation.into_future().close().is_ok()));
+            let Some(relocation) = entry.state.lock().relocation.take() else { continue };
+            let mut future = relocation.into_future();
+            match future.close() {
+                Ok(()) => entry.closed_at.store(future.recovery_point().0, Ordering::Release),
+                Err(error) => {
+                    let partition = entry.partition.topic_partition();
+                    tracing::error!(%partition, %error, "cannot close the future log");
+                    self.note_unclosed_log(entry.target);
+                }
+            }
         }
-        closed
     }
 
     /// The lines of the future logs in a checkpoint, by directory. One that may replace its log has that log's start.
     pub(super) fn move_lines(&self, which: Checkpoint) -> Vec<(usize, TopicPartition, Offset)> {
         let line = |entry: Arc<Move<S>>| {
             let offset = match which {
-                Checkpoint::RecoveryPoints => Offset(entry.synced.load(Ordering::Acquire)),
+                Checkpoint::RecoveryPoints => Offset(entry.closed_at.load(Ordering::Acquire)),
                 Checkpoint::LogStarts if entry.announced.load(Ordering::Acquire) => {
                     entry.partition.checkpoint(which)?
                 }

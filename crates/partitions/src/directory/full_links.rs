@@ -67,12 +67,21 @@ impl<S: Storage> Directory<S> {
     pub(super) fn check_full_links(&self) {
         let all = self.full_links.paths.lock().clone();
         for (partition, path) in all {
-            // After another error the partition's own writes show whether its disk has failed.
             let probed = self.storage().map_or(Ok(()), |storage| probe(storage, &path));
-            if !probed.is_err_and(|error| Shortage::of(&error).is_some()) {
-                self.full_links.paths.lock().remove(&partition);
-                tracing::info!(path = %path.display(), "the disk behind a partition's symbolic link has space again");
+            let path = path.display();
+            match probed {
+                Ok(()) => {
+                    tracing::info!(%path, "the disk behind a partition's symbolic link has space again");
+                }
+                Err(error) if Shortage::of(&error).is_some() => continue,
+                // The partition was deleted or moved.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                // The partition's own writes show whether its disk has failed.
+                Err(error) => {
+                    tracing::warn!(%path, %error, "cannot check the free space behind a partition's symbolic link");
+                }
             }
+            self.full_links.paths.lock().remove(&partition);
         }
     }
 }
