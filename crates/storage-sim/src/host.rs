@@ -118,7 +118,7 @@ impl Host {
     }
 }
 
-fn crash_mode() -> CrashMode {
+pub(crate) fn crash_mode() -> CrashMode {
     let seed = random(|random| random.bits());
     let modes = [
         CrashMode::Nothing,

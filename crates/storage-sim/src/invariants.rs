@@ -9,6 +9,7 @@ use ottla_record::Batches;
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use crate::disk::Disk;
+use crate::durability::check_flushed;
 use crate::history::LogContent;
 use crate::process::Broker;
 use crate::producer::BATCH_RECORDS_MAX;
@@ -25,6 +26,7 @@ pub(crate) fn keep_verifying(world: &World) {
         if !partitions.is_empty() {
             verify_replica(world, &broker, random(|random| random.choose(&partitions)));
         }
+        partitions.iter().for_each(|partition| check_flushed(world, &broker, partition));
         check_broker(world, &broker);
     }
 }

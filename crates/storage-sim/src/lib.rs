@@ -3,10 +3,11 @@
 //! Flushers, syncers, the mover, the cleaner, the scrub, housekeeping, deletion and recovery are the shipped code, as are
 //! the log, the replica and the controller's decisions. What uses the network in a real node is written again here:
 //! `follower`, `lifecycle` and `producer`. A seed decides the `plan`, the order of all threads, and the `faults`;
-//! `invariants` and `overdue` say what must hold.
+//! `invariants`, `durability` and `overdue` say what must hold.
 
 mod controller;
 mod disk;
+mod durability;
 mod faults;
 mod follower;
 mod history;

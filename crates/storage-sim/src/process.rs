@@ -18,7 +18,7 @@ use crate::controller::CLUSTER_ID;
 use crate::disk::Disk;
 use crate::scheduler::{Signal, millis_below, now, pause, random};
 use crate::world::{Stage, World};
-use crate::{follower, invariants, lifecycle};
+use crate::{durability, follower, invariants, lifecycle};
 
 /// A process, from before it has opened its directories.
 pub(crate) struct Process {
@@ -241,6 +241,9 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     replicas.cleaner.stop();
     replicas.scrub.stop();
     replicas.directories.shut_down(replicas.node.registration.epoch(), None);
+    if process.is_alive() {
+        durability::check_clean_marks(world, process.id);
+    }
     exit(world, process, None);
 }
 

@@ -1,0 +1,120 @@
+//! Checks what a broker takes for durable against a copy of its disk that has lost power.
+//!
+//! A real power cut ends the process, so it can test few moments of a run. A copy can test all of them.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_log::storage::{CrashMode, SimStorage, if_exists};
+use ottla_log::{
+    Checkpoint, LogDirectory, OpenInfo, PartitionDirKind, PartitionLog, Storage, UnrecoveredLog,
+};
+use ottla_partitions::Partition;
+use ottla_types::{NodeId, Offset, WallTime};
+
+use crate::disk::Disk;
+use crate::host::{Volume, crash_mode};
+use crate::process::Broker;
+use crate::world::World;
+
+/// After a power cut at this moment, the log would end at or after the offset up to which it counts as durable.
+pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partition<Disk>) {
+    let Some(_request) = broker.process.begin_request() else { return };
+    let (id, now) = (broker.id(), broker.replicas.node.clock.wall());
+    let check = |log: &mut PartitionLog<Disk>| {
+        let flushed = log.flushed_to();
+        if log.is_failed() || flushed == Offset::ZERO || !broker.process.is_alive() {
+            return None;
+        }
+        let (path, disk) = world.with(|state| {
+            let volume =
+                state.host(id).volumes.iter().find(|it| log.dir().starts_with(&it.path))?;
+            Some((volume.path.clone(), volume.storage.crash(crash_mode())))
+        })?;
+        world.count("power cuts on copies of disks", 1);
+        match recovered_end(disk, Path::new(&path), log, now) {
+            Ok(end) if flushed <= end => None,
+            Ok(end) => Some(format!("is durable up to {flushed}, but would end at {end}")),
+            Err(error) => Some(format!("could not be opened: {error}")),
+        }
+    };
+    if let Some(what) = partition.with_log(check).flatten() {
+        let name = partition.topic_partition();
+        world.violate(format_args!("{name} on broker {id} {what} after a power cut"));
+    }
+}
+
+fn recovered_end(
+    disk: SimStorage,
+    path: &Path,
+    log: &PartitionLog<Disk>,
+    now: WallTime,
+) -> Result<Offset, Box<dyn Error>> {
+    let (disk, name) = (Arc::new(disk), log.topic_partition());
+    let directory = LogDirectory::open(disk.clone(), path)?;
+    let all = directory.partitions()?;
+    // A start completes a move whose last rename is lost.
+    let kinds = [PartitionDirKind::Live(name.clone()), PartitionDirKind::Future(name.clone())];
+    let found = kinds.iter().find_map(|kind| all.iter().find(|dir| dir.kind == *kind));
+    let Some(found) = found else { return Ok(Offset::ZERO) };
+    let line = |which| directory.read_checkpoint(which).map(|all| all.get(name).copied());
+    let info = OpenInfo {
+        partition: name.clone(),
+        topic_id: log.topic_id(),
+        clean: false,
+        recovery_point: line(Checkpoint::RecoveryPoints)?.unwrap_or_default(),
+        log_start: line(Checkpoint::LogStarts)?.unwrap_or_default(),
+        config: log.config().clone(),
+        accept_damage: true,
+        now,
+    };
+    let opened = UnrecoveredLog::open(disk, found.path.clone(), info)?;
+    if opened.topic_id().is_none() {
+        return Ok(Offset::ZERO);
+    }
+    Ok(opened.after_power_loss().recover()?.0.end_offset())
+}
+
+/// No segment in a directory with a clean shutdown mark has unsynced records: the next start checks none of them.
+pub(crate) fn check_clean_marks(world: &World, id: NodeId) {
+    let copy = |it: &Volume| {
+        (
+            it.path.clone(),
+            it.storage.crash(CrashMode::Everything),
+            it.storage.crash(CrashMode::Nothing),
+        )
+    };
+    let volumes: Vec<_> = world.with(|state| state.host(id).volumes.iter().map(copy).collect());
+    for (path, written, synced) in volumes {
+        match unsynced_segment(Path::new(&path), written, &synced) {
+            Ok(None) => {}
+            Ok(Some(segment)) => world.violate(format_args!(
+                "broker {id} has written a clean shutdown mark, but {segment} is not synced"
+            )),
+            Err(error) => world.violate(format_args!("{path} of broker {id}: {error}")),
+        }
+    }
+}
+
+fn unsynced_segment(
+    path: &Path,
+    written: SimStorage,
+    synced: &SimStorage,
+) -> Result<Option<String>, Box<dyn Error>> {
+    let directory = LogDirectory::open(Arc::new(written), path)?;
+    if directory.take_clean_mark()?.is_none() {
+        return Ok(None);
+    }
+    let is_log = |kind: &_| matches!(kind, PartitionDirKind::Live(_) | PartitionDirKind::Future(_));
+    for dir in directory.partitions()?.into_iter().filter(|dir| is_log(&dir.kind)) {
+        let files = directory.storage().list(&dir.path)?;
+        for file in files.iter().filter(|file| file.name.ends_with(".log") && 0 < file.len) {
+            let durable = if_exists(synced.read_small(&file.path))?.flatten();
+            if durable != directory.storage().read_small(&file.path)? {
+                return Ok(Some(file.path.display().to_string()));
+            }
+        }
+    }
+    Ok(None)
+}
