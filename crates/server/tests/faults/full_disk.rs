@@ -33,6 +33,14 @@ fn move_data(cluster: &Cluster) -> Result<Option<SmallDisk>> {
     Ok(disk)
 }
 
+/// Takes all free space; returns the file that has it.
+fn fill(disk: &SmallDisk) -> Result<PathBuf> {
+    let ballast = disk.path().join("ballast");
+    let filled = std::io::copy(&mut std::io::repeat(1), &mut File::create(&ballast)?);
+    ensure!(filled.is_err(), "the disk has no end");
+    Ok(ballast)
+}
+
 /// The other replicas take over from a node with a full disk. It rejoins without a restart, and nothing is lost.
 #[test]
 fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
@@ -49,9 +57,7 @@ fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
     let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(60)?;
-    let ballast = disk.path().join("ballast");
-    let filled = std::io::copy(&mut std::io::repeat(1), &mut File::create(&ballast)?);
-    ensure!(filled.is_err(), "the disk has no end");
+    let ballast = fill(&disk)?;
     let log = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("a folder")?).join("log");
     wait_until("the node to miss room", LIMIT, || {
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains(SIGN))
@@ -65,5 +71,34 @@ fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
     cluster.wait_in_sync(TOPIC)?;
     workload.wait_progress(60)?;
     is_clean(&workload.finish()?, &[])?;
+    cluster.stop()
+}
+
+/// The high watermark stands still below `min.insync.replicas`, so it cannot show that the follower has all records.
+#[test]
+fn a_full_leader_hands_over_below_min_insync_replicas() -> Result<()> {
+    let cluster = cluster_apart(3, 1)?;
+    let Some(disk) = move_data(&cluster)? else {
+        eprintln!("SKIPPED a full leader: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        return cluster.stop();
+    };
+    cluster.wait_ready()?;
+    cluster.ottla(&["topic", "create", TOPIC, "-r", "3", "-c", "min.insync.replicas=3"], "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    cluster.ottla(&["partition", "move", TOPIC, "--to", "2,1,3"], "")?;
+    let state = || cluster.partitions(TOPIC).ok()?.pop();
+    wait_until("the node to lead", LIMIT, || {
+        cluster.ottla(&["partition", "elect", TOPIC], "").is_ok()
+            && state().is_some_and(|it| it.leader == Some(NODE))
+    })?;
+    cluster.stop_node(3)?;
+    wait_until("a smaller ISR", LIMIT, || state().is_some_and(|it| it.isr.len() == 2))?;
+    let produce = ["--timeout", "2", "produce", TOPIC, "--acks", "1"];
+    wait_until("a record", LIMIT, || cluster.ottla(&produce, "uncommitted").is_ok())?;
+    fill(&disk)?;
+    wait_until("the follower to take over", LIMIT, || {
+        cluster.ottla(&produce, &"x".repeat(100_000)).is_ok()
+            && state().is_some_and(|it| it.leader == Some(1))
+    })?;
     cluster.stop()
 }

@@ -1,6 +1,7 @@
 //! Log directories that fail, at the start and while the node runs.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -13,6 +14,7 @@ use crate::brokers::{broker, controllers, start};
 use crate::support::{check_failure, json, ottla, ottla_with, properties, running, succeeds};
 
 const LIMIT: Duration = Duration::from_secs(60);
+const MOVE_THROTTLE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 #[test]
 fn a_node_goes_on_without_a_directory_but_not_without_its_metadata() {
@@ -143,11 +145,7 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     }
     succeeds(&["-b", &bootstrap, "topic", "trim", "t", "--before", "2", "--yes"], "")?;
     let target = dirs.iter().find(|dir| !dir.join("t-0").exists()).context("another directory")?;
-    let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
-    tokio::runtime::Runtime::new()?.block_on(async {
-        let admin = Admin::new(Client::new(ClientOptions::new(vec![bootstrap.parse()?])));
-        anyhow::Ok(admin.move_replicas_to_dirs(NodeId(1), &moves).await?)
-    })?;
+    move_replica(&bootstrap, target)?;
     wait_until("the move", LIMIT, || target.join("t-0").exists())?;
     node.kill9()?;
     node.restart()?;
@@ -155,6 +153,90 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
         succeeds(&["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read == "kept\n", "{read}");
     Ok(())
+}
+
+/// The copy of a move is not synced before it has caught up, so a reboot may leave a gap in it. In a compacted topic
+/// that looks like the result of compaction.
+#[test]
+fn the_copy_of_a_move_from_a_failed_directory_is_not_trusted() -> Result<()> {
+    let folder = Folder::new("dirs")?;
+    let [first, second, metadata] = ["a", "b", "metadata"].map(|dir| folder.path().join(dir));
+    let options = NodeOptions::default()
+        .with("log.dirs", &format!("{},{}", first.display(), second.display()))
+        .with("metadata.log.dir", &metadata.display().to_string())
+        .with("log.segment.bytes", "1048576")
+        .with(MOVE_THROTTLE, "1");
+    let mut node = running(options)?;
+    let bootstrap = node.bootstrap().to_owned();
+    let run = |words: &[&str], input: &str| succeeds(&[&["-b", &bootstrap], words].concat(), input);
+    run(
+        &[
+            "topic",
+            "create",
+            "t",
+            "-c",
+            "cleanup.policy=compact",
+            "-c",
+            "min.compaction.lag.ms=3600000",
+        ],
+        "",
+    )?;
+    for key in ["a", "b", "c"] {
+        run(&["produce", "t", "--key", key], &"x".repeat(600_000))?;
+    }
+    let (source, target) =
+        if first.join("t-0").exists() { (first, second) } else { (second, first) };
+    move_replica(&bootstrap, &target)?;
+    let future = files(&target, "-future")?.pop().context("a future log")?;
+    let pid = node.process()?.pid();
+    let failed = std::thread::scope(|scope| {
+        let error = io::Error::from_raw_os_error(5);
+        let tracer =
+            scope.spawn(|| fail_disk_call(pid, (DiskCall::Sync, 0), error, &source, LIMIT));
+        while !tracer.is_finished() {
+            ottla_with(
+                &["-b", &bootstrap, "--timeout", "1", "produce", "t", "--key", "z"],
+                "late",
+            )?;
+        }
+        tracer.join().ok().context("the tracer panicked")?
+    })?;
+    ensure!(failed.is_some(), "nothing was synced in {}", source.display());
+    node.stop()?;
+    ensure!(!target.join(".kafka_cleanshutdown").exists());
+
+    // The later segments have reached the disk, and the first has not.
+    let segments = files(&source.join("t-0"), ".log")?;
+    ensure!(segments.len() == 3, "{segments:?}");
+    for (index, segment) in segments.iter().enumerate() {
+        let bytes = if index == 0 { Vec::new() } else { std::fs::read(segment)? };
+        std::fs::write(future.join(segment.file_name().context("a name")?), bytes)?;
+    }
+    node.restart()?;
+    run(&["config", "alter", "broker", "1", "--set", &format!("{MOVE_THROTTLE}=1000000000")], "")?;
+    wait_until("the move", LIMIT, || target.join("t-0").exists())?;
+    let read = run(&["consume", "t", "--from-beginning", "--exit-at-end"], "")?;
+    ensure!(read.lines().filter(|line| line.len() == 600_000).count() == 3);
+    Ok(())
+}
+
+/// Starts to move partition `t-0` of node 1.
+fn move_replica(bootstrap: &str, target: &Path) -> Result<()> {
+    let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let admin = Admin::new(Client::new(ClientOptions::new(vec![bootstrap.parse()?])));
+        admin.move_replicas_to_dirs(NodeId(1), &moves).await?;
+        Ok(())
+    })
+}
+
+/// The entries of a directory whose names have a suffix, in order.
+fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
+    let all = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+    let mut paths = all.collect::<Result<Vec<_>>>()?;
+    paths.retain(|path| path.to_string_lossy().ends_with(suffix));
+    paths.sort();
+    Ok(paths)
 }
 
 /// The partitions of a topic, as other brokers report them.
