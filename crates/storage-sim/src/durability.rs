@@ -27,13 +27,17 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
         if log.is_failed() || flushed == Offset::ZERO || !broker.process.is_alive() {
             return None;
         }
-        let (path, disk) = world.with(|state| {
-            let volume =
-                state.host(id).volumes.iter().find(|it| log.dir().starts_with(&it.path))?;
-            Some((volume.path.clone(), volume.storage.crash(crash_mode())))
-        })?;
+        let mut disks: Vec<_> = world.with(|state| {
+            let shared = |it: &Volume| (it.path.clone(), it.storage.clone());
+            state.host(id).volumes.iter().map(shared).collect()
+        });
+        disks.sort_by_key(|(path, _)| !log.dir().starts_with(path));
         world.count("power cuts on copies of disks", 1);
-        match recovered_end(disk, Path::new(&path), log, now) {
+        // Its own disk comes first. A start completes a move that is left between its two renames.
+        let end = disks.iter().find_map(|(path, disk)| {
+            recovered_end(disk.crash(crash_mode()), Path::new(path), log, now).transpose()
+        });
+        match end.unwrap_or(Ok(Offset::ZERO)) {
             Ok(end) if flushed <= end => None,
             Ok(end) => Some(format!("is durable up to {flushed}, but would end at {end}")),
             Err(error) => Some(format!("could not be opened: {error}")),
@@ -45,19 +49,19 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
     }
 }
 
+/// Where the partition's log or future log on a disk ends; none if there is neither.
 fn recovered_end(
     disk: SimStorage,
     path: &Path,
     log: &PartitionLog<Disk>,
     now: WallTime,
-) -> Result<Offset, Box<dyn Error>> {
+) -> Result<Option<Offset>, Box<dyn Error>> {
     let (disk, name) = (Arc::new(disk), log.topic_partition());
     let directory = LogDirectory::open(disk.clone(), path)?;
     let all = directory.partitions()?;
-    // A start completes a move whose last rename is lost.
     let kinds = [PartitionDirKind::Live(name.clone()), PartitionDirKind::Future(name.clone())];
     let found = kinds.iter().find_map(|kind| all.iter().find(|dir| dir.kind == *kind));
-    let Some(found) = found else { return Ok(Offset::ZERO) };
+    let Some(found) = found else { return Ok(None) };
     let line = |which| directory.read_checkpoint(which).map(|all| all.get(name).copied());
     let info = OpenInfo {
         partition: name.clone(),
@@ -71,9 +75,9 @@ fn recovered_end(
     };
     let opened = UnrecoveredLog::open(disk, found.path.clone(), info)?;
     if opened.topic_id().is_none() {
-        return Ok(Offset::ZERO);
+        return Ok(Some(Offset::ZERO));
     }
-    Ok(opened.after_power_loss().recover()?.0.end_offset())
+    Ok(Some(opened.after_power_loss().recover()?.0.end_offset()))
 }
 
 /// No segment in a directory with a clean shutdown mark has unsynced records: the next start checks none of them.
