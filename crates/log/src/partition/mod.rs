@@ -330,7 +330,7 @@ impl<S: Storage> PartitionLog<S> {
     /// If the log has not failed.
     pub fn prepare_recovery(&mut self, now: WallTime) -> Result<UnrecoveredLog<S>, OpenError> {
         assert!(self.is_failed(), "a log is recovered while it still changes");
-        let vacated = self.vacate().and_then(|()| self.undo_deletion());
+        let vacated = self.vacate().and_then(|()| self.secure_name());
         vacated.map_err(|source| OpenError::Disk { path: self.home.dir.clone(), source })?;
         let info = OpenInfo {
             partition: self.partition.clone(),

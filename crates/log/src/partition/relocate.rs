@@ -387,12 +387,15 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Renames the directory back if a failed switch has left it as `-delete`, which a start removes.
-    pub(super) fn undo_deletion(&mut self) -> io::Result<()> {
+    /// Makes sure that the directory has the partition's name, durably. A failed [`Relocation::take_over`] may have left
+    /// it as `-delete`, which a start removes, so the future log must be kept until this has succeeded.
+    ///
+    /// # Errors
+    /// The disk failed, or there is a [`Shortage`].
+    pub fn secure_name(&mut self) -> io::Result<()> {
         if self.home.dir.to_string_lossy().ends_with(DELETE_DIR_SUFFIX) {
             self.rename_dir(self.home.dir.with_file_name(self.partition.to_string()))?;
         }
-        // The recovered log takes its name for durable.
         if self.new { self.sync_own_name() } else { Ok(()) }
     }
 

@@ -175,6 +175,26 @@ fn any_call_of_a_move_may_fail() {
 }
 
 /// Opens a disk, checks the durable records, and continues; returns 1 if there was a log.
+#[test]
+fn a_log_secures_its_name_after_a_switch_without_file_descriptors() {
+    for nth in 1.. {
+        let storage = Arc::new(SimStorage::new());
+        let mut log = create(&storage).unwrap();
+        append(&mut log, 3).unwrap();
+        let relocation = begin(&mut log, &storage).unwrap();
+        storage.inject(Fault::any().out_of_descriptors().nth(nth).from_then_on());
+        if relocation.take_over(&mut log, Uuid([9; 16]), at(5)).is_ok() {
+            assert!(5 < nth);
+            break;
+        }
+        storage.clear_faults();
+        log.secure_name().unwrap();
+        for seed in 0..20 {
+            assert!(has(&storage.crash(CrashMode::Prefix(seed)), OLD), "call {nth}, seed {seed}");
+        }
+    }
+}
+
 fn check(found: &SimStorage, durable: u64, context: &str) -> u64 {
     let Some(mut log) = restart(found, context) else {
         assert_eq!(durable, 0, "{context}");

@@ -4,6 +4,8 @@
 //! controller is told of the new directory, and once the controller has agreed, the copy replaces the log.
 //! [`LogDirectories::step_move`] does one bounded step; the driver decides when.
 
+mod cancel;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -209,7 +211,11 @@ impl<S: Storage> LogDirectories<S> {
             return Ok(());
         }
         if let Some(earlier) = self.move_of(partition).filter(|earlier| earlier.target != target) {
-            self.cancel_move(&earlier, &mut earlier.state.lock());
+            let mut state = earlier.state.lock();
+            if !self.may_delete_future(partition) {
+                return Err(MoveError::Offline);
+            }
+            self.cancel_move(&earlier, &mut state);
         }
         // In this order, because a move that ends changes the directory before it is unregistered.
         if self.move_of(partition).is_some() || partition.directory() == target {
@@ -434,8 +440,10 @@ impl<S: Storage> LogDirectories<S> {
         if source_failed {
             // Between the two renames the copy may be the only log; the next start finds out.
             self.leave_future(entry, state);
-        } else {
+        } else if self.may_delete_future(&entry.partition) {
             self.cancel_move(entry, state);
+        } else {
+            return Step::Waits;
         }
         Step::Over
     }
@@ -476,73 +484,6 @@ impl<S: Storage> LogDirectories<S> {
                 }
                 drop(state);
                 self.mover().wake();
-            }
-        }
-    }
-
-    /// Cancels the move of a deleted replica.
-    pub(super) fn delete_move(&self, partition: &Partition<S>) {
-        let _changing = self.moves.changing.lock();
-        if let Some(entry) = self.move_of(partition) {
-            self.cancel_move(&entry, &mut entry.state.lock());
-        }
-    }
-
-    /// Cancels a move and deletes its future log. If the controller was already told of the new directory, it is told
-    /// of the old one again.
-    fn cancel_move(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
-        // The move may have ended in the meantime.
-        let Some(relocation) = state.relocation.take() else { return };
-        let partition = entry.partition.topic_partition();
-        tracing::info!(%partition, to = self.path_of(entry.target), "a move is given up");
-        let path = relocation.into_future().dir().to_owned();
-        self.delete_log(entry.target, partition, path);
-        self.unregister_move(entry);
-        self.withdraw_announcement(entry);
-    }
-
-    fn withdraw_announcement(&self, entry: &Move<S>) {
-        let here = self.dirs.get(entry.partition.directory()).and_then(|dir| dir.id);
-        if let Some(id) = here.filter(|_| entry.announced.load(Ordering::Acquire)) {
-            self.assign(assignment(&entry.partition, id));
-        }
-    }
-
-    /// Ends the moves from and to a failed directory.
-    pub(super) fn abandon_moves(&self, place: usize) {
-        for entry in self.active_moves() {
-            let mut state = entry.state.lock();
-            let affected = entry.target == place || entry.partition.directory() == place;
-            if affected && state.relocation.is_some() {
-                self.leave_future(&entry, &mut state);
-                self.withdraw_announcement(&entry);
-            }
-        }
-    }
-
-    /// Ends a move, and leaves its future log as it is for the next start.
-    fn leave_future(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
-        state.relocation = None;
-        self.note_unclosed_log(entry.target);
-        self.unregister_move(entry);
-    }
-
-    fn note_unclosed_log(&self, place: usize) {
-        self.dirs.get(place).inspect(|dir| dir.has_unclosed_log.store(true, Ordering::Release));
-    }
-
-    /// Closes the future logs for a clean shutdown.
-    pub(super) fn close_moves(&self) {
-        for entry in self.active_moves() {
-            let Some(relocation) = entry.state.lock().relocation.take() else { continue };
-            let mut future = relocation.into_future();
-            match future.close() {
-                Ok(()) => entry.closed_at.store(future.recovery_point().0, Ordering::Release),
-                Err(error) => {
-                    let partition = entry.partition.topic_partition();
-                    tracing::error!(%partition, %error, "cannot close the future log");
-                    self.note_unclosed_log(entry.target);
-                }
             }
         }
     }

@@ -1,0 +1,85 @@
+//! Ends moves that do not complete. The future log is deleted, or left for the next start.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ottla_log::{PartitionLog, Storage};
+
+use super::{LogDirectories, Move, State, assignment};
+use crate::partition::Partition;
+
+impl<S: Storage> LogDirectories<S> {
+    /// Cancels the move of a deleted replica.
+    pub(in crate::directories) fn delete_move(&self, partition: &Partition<S>) {
+        let _changing = self.moves.changing.lock();
+        if let Some(entry) = self.move_of(partition) {
+            self.cancel_move(&entry, &mut entry.state.lock());
+        }
+    }
+
+    /// Cancels a move and deletes its future log. If the controller was already told of the new directory, it is told
+    /// of the old one again.
+    pub(super) fn cancel_move(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
+        // The move may have ended in the meantime.
+        let Some(relocation) = state.relocation.take() else { return };
+        let partition = entry.partition.topic_partition();
+        tracing::info!(%partition, to = self.path_of(entry.target), "a move is given up");
+        let path = relocation.into_future().dir().to_owned();
+        self.delete_log(entry.target, partition, path);
+        self.unregister_move(entry);
+        self.withdraw_announcement(entry);
+    }
+
+    /// False while a power cut could leave the future log as the only one.
+    pub(super) fn may_delete_future(&self, partition: &Partition<S>) -> bool {
+        let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
+        let dir = self.dirs.get(partition.directory());
+        secured.inspect_err(|error| dir.iter().for_each(|dir| dir.handle.report(error))).is_ok()
+    }
+
+    fn withdraw_announcement(&self, entry: &Move<S>) {
+        let here = self.dirs.get(entry.partition.directory()).and_then(|dir| dir.id);
+        if let Some(id) = here.filter(|_| entry.announced.load(Ordering::Acquire)) {
+            self.assign(assignment(&entry.partition, id));
+        }
+    }
+
+    /// Ends the moves from and to a failed directory.
+    pub(in crate::directories) fn abandon_moves(&self, place: usize) {
+        for entry in self.active_moves() {
+            let mut state = entry.state.lock();
+            let affected = entry.target == place || entry.partition.directory() == place;
+            if affected && state.relocation.is_some() {
+                self.leave_future(&entry, &mut state);
+                self.withdraw_announcement(&entry);
+            }
+        }
+    }
+
+    /// Ends a move, and leaves its future log as it is for the next start.
+    pub(super) fn leave_future(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
+        state.relocation = None;
+        self.note_unclosed_log(entry.target);
+        self.unregister_move(entry);
+    }
+
+    fn note_unclosed_log(&self, place: usize) {
+        self.dirs.get(place).inspect(|dir| dir.has_unclosed_log.store(true, Ordering::Release));
+    }
+
+    /// Closes the future logs for a clean shutdown.
+    pub(in crate::directories) fn close_moves(&self) {
+        for entry in self.active_moves() {
+            let Some(relocation) = entry.state.lock().relocation.take() else { continue };
+            let mut future = relocation.into_future();
+            match future.close() {
+                Ok(()) => entry.closed_at.store(future.recovery_point().0, Ordering::Release),
+                Err(error) => {
+                    let partition = entry.partition.topic_partition();
+                    tracing::error!(%partition, %error, "cannot close the future log");
+                    self.note_unclosed_log(entry.target);
+                }
+            }
+        }
+    }
+}
