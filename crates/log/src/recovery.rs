@@ -29,7 +29,7 @@ use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
 use crate::checkpoint::{parse_topic_id, render_topic_id};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
-use crate::error::{CorruptDetail, OpenError, ReadError};
+use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
 use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
 use crate::partition::{PartitionLog, Parts, has_history};
 use crate::segment::{Home, Segment};
@@ -168,7 +168,7 @@ impl<S: Storage> UnrecoveredLog<S> {
     /// been replayed by [`LogDirectory::open`](crate::LogDirectory::open).
     ///
     /// Records after the recovery point may only be in memory, so they do not count as durable
-    /// until the next flush.
+    /// until the next flush. A log that starts after its recovery point is flushed at once.
     ///
     /// # Errors
     /// Records are damaged and must not be truncated, or the disk failed.
@@ -186,10 +186,20 @@ impl<S: Storage> UnrecoveredLog<S> {
         run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(PartitionLog<S>, RecoveryReport), OpenError> {
         let discards = self.discards_torn_tail;
+        let (clean, recovery_point) = (self.info.clean, self.info.recovery_point);
         let mut plan = self.plan(run)?;
         plan.steps.retain(|step| !(discards && matches!(step, Step::Quarantine { .. })));
         let (parts, report) = plan.carry_out()?;
-        Ok((PartitionLog::assemble(parts), report))
+        let mut log = PartitionLog::assemble(parts);
+        // A log counts as durable up to its start. A killed process may not have synced the names
+        // that show where that is, nor the deleted records in the first segment.
+        if !clean && recovery_point < log.log_start_offset() {
+            log.flush().map_err(|error| match error {
+                LogError::Disk(source) => disk(log.dir(), source),
+                other => disk(log.dir(), io::Error::other(other)),
+            })?;
+        }
+        Ok((log, report))
     }
 
     /// Reads the log and decides what must change; changes nothing.
@@ -480,11 +490,6 @@ impl<S: Storage> Recovery<S> {
             steps.extend(rebuilt.map(Step::WriteIndexes));
         }
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
-        if !info.clean && info.recovery_point < log_start {
-            // The log counts as durable up to its start, which only names may show that the killed
-            // process has not synced.
-            steps.extend([Step::SyncTopicId, Step::SyncNames]);
-        }
         segments.shrink_to_fit();
         // A clean shutdown does not write a log that was never used, so it may never have been
         // synced.

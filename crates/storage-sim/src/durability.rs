@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use ottla_log::storage::{CrashMode, SimStorage, if_exists};
 use ottla_log::{
-    Checkpoint, LogDirectory, OpenInfo, PartitionDirKind, PartitionLog, Storage, UnrecoveredLog,
+    Checkpoint, CorruptDetail, LogDirectory, OpenError, OpenInfo, PartitionDirKind, PartitionLog,
+    Storage, UnrecoveredLog,
 };
 use ottla_partitions::Partition;
 use ottla_types::{NodeId, Offset, WallTime};
@@ -70,14 +71,22 @@ fn recovered_end(
         recovery_point: line(Checkpoint::RecoveryPoints)?.unwrap_or_default(),
         log_start: line(Checkpoint::LogStarts)?.unwrap_or_default(),
         config: log.config().clone(),
-        accept_damage: true,
+        accept_damage: false,
         now,
     };
-    let opened = UnrecoveredLog::open(disk, found.path.clone(), info)?;
-    if opened.topic_id().is_none() {
+    let open = |info| UnrecoveredLog::open(disk.clone(), found.path.clone(), info);
+    if open(info.clone())?.topic_id().is_none() {
         return Ok(Some(Offset::ZERO));
     }
-    Ok(Some(opened.after_power_loss().recover()?.0.end_offset()))
+    let recover = |info| open(info)?.after_power_loss().recover();
+    let (recovered, _) = match recover(info.clone()) {
+        // Unsynced pages reach the disk in any order.
+        Err(OpenError::Corrupt { detail, .. }) if detail != CorruptDetail::BeforeRecoveryPoint => {
+            recover(OpenInfo { accept_damage: true, ..info })
+        }
+        recovered => recovered,
+    }?;
+    Ok(Some(recovered.end_offset()))
 }
 
 /// No segment in a directory with a clean shutdown mark has unsynced records: the next start checks none of them.

@@ -4,7 +4,7 @@ use std::io;
 
 use ottla_types::Offset;
 
-use super::PartitionLog;
+use super::{PartitionLog, sync_if_there};
 use crate::error::LogError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::producer::encode;
@@ -87,11 +87,14 @@ impl<S: Storage> PartitionLog<S> {
     /// snapshots. As in Kafka, one is kept for each segment.
     pub(super) fn take_snapshot(&mut self, sync: bool) -> io::Result<()> {
         let at = self.end;
-        if self.snapshots.last() == Some(&at) || (self.producers.len() == 0 && at == Offset::ZERO) {
-            return Ok(());
-        }
         let storage = &self.home.storage;
         let path = |offset| self.home.dir.join(file_name(offset, SNAPSHOT_SUFFIX));
+        if self.snapshots.last() == Some(&at) {
+            return if sync { sync_if_there(&**storage, &path(at)) } else { Ok(()) };
+        }
+        if self.producers.len() == 0 && at == Offset::ZERO {
+            return Ok(());
+        }
         let file = storage.create(&path(at))?;
         self.names_unsynced = true;
         if let Err(error) = file.write_at(&[&encode(&self.producers)], 0) {

@@ -12,7 +12,7 @@ use crate::checkpoint::render_topic_id;
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, QUARANTINE_SUFFIX, file_name};
 use crate::journal::remove_marker;
-use crate::partition::{Parts, sync_if_there};
+use crate::partition::Parts;
 use crate::segment::{Home, Segment};
 use crate::storage::{
     Storage, StorageFile, if_exists, read_full, sync_file, sync_names, unless_shortage,
@@ -23,8 +23,6 @@ use crate::storage::{
 pub(super) enum Step {
     /// Writes the id of the topic into a directory that has none.
     WriteTopicId(TopicId),
-    /// Syncs the file with the id of the topic, if there is one.
-    SyncTopicId,
     /// Syncs a segment, and removes the marker that lets the journal write to it.
     EndIncarnation { marker: PathBuf, segment: Offset },
     /// Removes a file.
@@ -81,7 +79,6 @@ impl Step {
                 let path = dir.join(PARTITION_METADATA_FILE);
                 storage.replace_small(&path, render_topic_id(*id).as_bytes())
             }
-            Self::SyncTopicId => sync_if_there(&**storage, &dir.join(PARTITION_METADATA_FILE)),
             Self::EndIncarnation { marker, segment } => remove_marker(&**storage, marker, *segment),
             // While the process runs, deleted files are also removed when their delay is over.
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
@@ -126,7 +123,6 @@ impl Step {
                 dir.join(file_name(*segment, LOG_SUFFIX))
             }
             Self::WriteTopicId(_)
-            | Self::SyncTopicId
             | Self::Rename { .. }
             | Self::SyncNames
             | Self::Quarantine { .. }

@@ -107,6 +107,28 @@ fn a_log_that_was_killed_while_it_started_over_is_as_durable_as_it_says() {
 }
 
 #[test]
+fn deleted_records_are_synced_before_a_recovery_point_covers_them() {
+    let (storage, mut log) = create(config());
+    log.flush().unwrap();
+    fill(&mut log, &["a", "b", "c"]);
+    let killed = storage.kill();
+    let info = OpenInfo {
+        partition: partition(),
+        topic_id: None,
+        clean: false,
+        recovery_point: Offset(0),
+        log_start: Offset(3),
+        config: Arc::clone(log.config()),
+        accept_damage: false,
+        now: at(0),
+    };
+    let opened = UnrecoveredLog::open(Arc::new(killed.clone()), DIR.into(), info).unwrap();
+    assert_eq!(opened.recover().unwrap().0.recovery_point(), Offset(3));
+    let (found, _) = reopen(&killed.crash(CrashMode::Nothing), log.config(), false, 3);
+    assert_eq!(found.end_offset(), Offset(3));
+}
+
+#[test]
 fn a_truncation_cut_short_leaves_no_gap() {
     let made = || {
         let (storage, mut log) = create(small_segments());

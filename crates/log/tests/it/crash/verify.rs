@@ -215,9 +215,11 @@ fn compare(found: &Found, log: &mut Log, model: &Model) {
     let empty = found.batches.is_empty();
     assert!(empty || newest <= known.max(), "an epoch without records: {newest:?} {model:?}");
     let (flushed, most) = (log.flushed_to().0, model.durable.max(found.start));
+    // Recovery syncs a log that starts after its recovery point.
+    let is_synced = 0 < found.start && flushed == found.end;
     // A truncation in progress may remove durable records.
     assert!(
-        flushed <= most || model.before.is_some(),
+        flushed <= most || is_synced || model.before.is_some(),
         "{flushed} are not durable: {found:?} {model:?}"
     );
 }
