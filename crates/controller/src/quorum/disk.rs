@@ -411,6 +411,8 @@ fn open_wal(
     path: &Path,
 ) -> Result<(<FsStorage as Storage>::File, u64), MetadataDiskError> {
     let file = storage.open(path).map_err(|source| io_error(path, source))?;
+    // A killed process may have written entries without a sync, and this one acknowledges all that it has read.
+    StorageFile::sync(&file).map_err(|source| io_error(path, source))?;
     let len = StorageFile::len(&file).map_err(|source| io_error(path, source))?;
     Ok((file, len))
 }
