@@ -179,6 +179,10 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
+    pub(super) fn has_unstored_boot_id(&self) -> bool {
+        self.boot_id.lock().is_some()
+    }
+
     /// Whether every log that was found has been checked or set aside. One behind a dangling link was not, which matters
     /// only after a crash.
     pub(super) fn is_checked(&self) -> bool {

@@ -102,6 +102,12 @@ impl<S: Storage> LogDirectories<S> {
         place: usize,
         path: &Path,
     ) -> Result<PartitionLog<S>, String> {
+        // Compaction pauses for a move, but not while the future log waits in an offline directory.
+        if config.log.compact || partition.cleaned_to().is_some() {
+            return Err(
+                "the topic is compacted, and it may have keys that were deleted since".into()
+            );
+        }
         let dir = self.dirs.get(place).and_then(|dir| Some((dir, dir.online()?.storage().clone())));
         let (dir, storage) = dir.ok_or("its log directory is offline")?;
         let name = partition.topic_partition();
@@ -111,8 +117,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(place, name, limit).map_err(|error| error.to_string())?;
-        // Only its own recovery point is trusted. The power may have failed several starts ago, while the partition was
-        // offline, and a copy has no gaps between its segments, even of a compacted log.
+        // Only its own recovery point is trusted: the power may have failed several starts ago, while the partition was
+        // offline.
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {

@@ -244,7 +244,7 @@ impl<S: Storage> LogDirectories<S> {
             Some(Ok(relocation)) => {
                 tracing::info!(partition = %name, from = self.path_of(partition.directory()),
                     to = dir.path, "a replica moves");
-                partition.pause_compaction(false);
+                partition.pause_compaction();
                 self.register_move(partition, target, relocation);
                 Ok(())
             }
@@ -302,13 +302,13 @@ impl<S: Storage> LogDirectories<S> {
             match resumed {
                 Ok(Some(relocation)) => {
                     tracing::info!(partition = %name, to = dir.path, "a replica goes on moving");
-                    partition.pause_compaction(true);
+                    partition.pause_compaction();
                     self.register_move(partition, target, relocation);
                 }
                 Ok(None) => self.delete_log(target, name, path),
                 // The partition's own log is open, so the copy has nothing that would be lost.
                 Err(error) => {
-                    tracing::warn!(partition = %name, %error, "a future log is filled anew");
+                    tracing::warn!(partition = %name, %error, "the future log is copied again");
                     self.delete_log(target, name, path);
                     if let Err(error) = self.begin_move(partition, target) {
                         tracing::error!(partition = %name, ?error, "the move is given up");
@@ -395,6 +395,8 @@ impl<S: Storage> LogDirectories<S> {
             Ok(deleted) => {
                 self.discard(before, deleted);
                 self.unregister_move(entry);
+                // Without it a power cut makes recovery cut the log at a gap of more than 2^31 offsets.
+                self.write_checkpoint(Checkpoint::RecoveryPoints);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);
                 // Its failure may have been handled while the partition was not in it.

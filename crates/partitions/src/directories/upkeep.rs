@@ -6,7 +6,6 @@ use ottla_log::{Checkpoint, Storage};
 use ottla_types::{MonoTime, WallTime};
 
 use super::LogDirectories;
-use super::data_dir::DataDir;
 use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
@@ -35,7 +34,13 @@ impl<S: Storage> LogDirectories<S> {
         let is_recovered =
             self.strays_set.load(Ordering::Acquire) && self.awaiting_resources() == 0;
         if is_recovered && !self.has_lacking_replicas() {
-            self.dirs.iter().for_each(DataDir::store_boot_id);
+            // A log that could not be opened must be recovered as after a power cut at a later start.
+            let is_open = |place| self.offline.lock().values().all(|it| it.place() != Some(place));
+            for (place, dir) in self.dirs.iter().enumerate() {
+                if dir.has_unstored_boot_id() && dir.is_checked() && is_open(place) {
+                    dir.store_boot_id();
+                }
+            }
         }
     }
 

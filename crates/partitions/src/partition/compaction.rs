@@ -95,14 +95,11 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Stops compaction for a move, as Kafka does. The copy would keep values that a pass removes here, and they would
-    /// be the newest ones again once their tombstones expire. `is_resumed` says that it may have such values already.
-    pub(crate) fn pause_compaction(&self, is_resumed: bool) {
+    /// be the newest ones again once their tombstones expire.
+    pub(crate) fn pause_compaction(&self) {
         let mut state = self.state.lock();
         self.cleaning.paused.store(true, Ordering::Release);
         state.log_mut().into_iter().for_each(|log| log.abort_compaction());
-        if is_resumed {
-            self.cleaning.cleaned_to.store(NEVER, Ordering::Release);
-        }
     }
 
     /// Ends [`Partition::pause_compaction`].

@@ -220,6 +220,81 @@ fn the_copy_of_a_move_from_a_failed_directory_is_not_trusted() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_resumed_move_does_not_bring_a_deleted_key_back() -> Result<()> {
+    let folder = Folder::new("dirs")?;
+    let [first, second, away] = ["a", "b", "away"].map(|dir| folder.path().join(dir));
+    let options = NodeOptions::default()
+        .with("log.dirs", &format!("{},{}", first.display(), second.display()))
+        .with("log.cleaner.backoff.ms", "100")
+        .with("log.cleanup.policy", "compact")
+        .with("log.roll.ms", "100")
+        .with("log.cleaner.delete.retention.ms", "1")
+        .with("log.cleaner.min.cleanable.ratio", "0")
+        .with(MOVE_THROTTLE, "1");
+    let mut node = running(options)?;
+    let bootstrap = node.bootstrap().to_owned();
+    let run = |words: &[&str], input: &str| succeeds(&[&["-b", &bootstrap], words].concat(), input);
+    let has_key = || {
+        let keys = run(&["consume", "t", "--from-beginning", "--exit-at-end", "-f", "%k "], "");
+        keys.map(|keys| keys.contains("gone"))
+    };
+    run(&["produce", "t", "--key", "gone"], "old")?;
+    ensure!(first.join("t-0").exists());
+    node.stop()?;
+    let future = second.join(format!("t-0.{}-future", "ab".repeat(16)));
+    std::fs::create_dir(&future)?;
+    for file in files(&first.join("t-0"), "")? {
+        std::fs::copy(&file, future.join(file.file_name().context("a name")?))?;
+    }
+    std::fs::rename(&second, &away)?;
+    std::fs::write(&second, "no directory")?;
+    node.restart()?;
+    run(&["produce", "t", "--key", "gone", "-Z"], "\n")?;
+    wait_until("the tombstone to expire", LIMIT, || {
+        run(&["produce", "t", "--key", "other"], "x").is_ok() && has_key().is_ok_and(|has| !has)
+    })?;
+    node.stop()?;
+    std::fs::remove_file(&second)?;
+    std::fs::rename(&away, &second)?;
+    node.restart()?;
+    run(&["config", "alter", "broker", "1", "--set", &format!("{MOVE_THROTTLE}=1000000000")], "")?;
+    wait_until("the move", LIMIT, || second.join("t-0").exists())?;
+    ensure!(!has_key()?);
+    Ok(())
+}
+
+/// A gap in a compacted log is a lost write only after a power cut, so every start must know of that until it is checked.
+#[test]
+fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> {
+    let mut node = running(
+        NodeOptions::default().with("replica.high.watermark.checkpoint.interval.ms", "100"),
+    )?;
+    let bootstrap = node.bootstrap().to_owned();
+    succeeds(&["-b", &bootstrap, "produce", "linked"], "x")?;
+    node.kill9()?;
+    let [link, boot_id] = ["linked-0", "ottla-boot-id"].map(|name| node.data().join(name));
+    let [disk, unmounted] = ["disk", "unmounted"].map(|name| node.folder().join(name));
+    std::fs::rename(&link, &unmounted)?;
+    std::os::unix::fs::symlink(&disk, &link)?;
+    std::fs::write(&boot_id, "earlier")?;
+    let is_remembered = || std::fs::read(&boot_id).is_ok_and(|id| id == b"earlier");
+    node.restart()?;
+    // Housekeeping stores both the checkpoints and the boot id.
+    for topic in ["first", "second"] {
+        succeeds(&["-b", &bootstrap, "produce", topic], "x")?;
+        let checkpoint = node.data().join("replication-offset-checkpoint");
+        wait_until("a checkpoint", LIMIT, || {
+            std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains(topic))
+        })?;
+    }
+    ensure!(is_remembered());
+    node.stop()?;
+    std::fs::rename(&unmounted, &disk)?;
+    node.restart()?;
+    wait_until("the new boot id", LIMIT, || !is_remembered())
+}
+
 /// Starts to move partition `t-0` of node 1.
 fn move_replica(bootstrap: &str, target: &Path) -> Result<()> {
     let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
