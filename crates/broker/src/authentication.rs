@@ -43,6 +43,8 @@ pub(crate) enum Access {
         identity: Arc<Identity>,
         /// When it must have authenticated again.
         until: Option<MonoTime>,
+        /// How it has authenticated, if by SASL.
+        mechanism: Option<Mechanism>,
     },
     /// It has to begin with SaslHandshake.
     Expected,
@@ -54,8 +56,8 @@ pub(crate) enum Access {
         mechanism: Mechanism,
         /// Whether they come as SaslAuthenticate requests; they do after SaslHandshake of version 1.
         framed: bool,
-        /// Who it was before, if it authenticates again.
-        before: Option<Arc<Identity>>,
+        /// Who it was before and by which mechanism, if it authenticates again.
+        before: Option<(Arc<Identity>, Mechanism)>,
     },
 }
 
@@ -81,26 +83,43 @@ impl Access {
         api: ApiKey,
         now: MonoTime,
     ) -> Result<Arc<Identity>, Cow<'static, str>> {
-        let about_access = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
-        let is_late = |until: &Option<MonoTime>| until.is_some_and(|until| until < now);
+        match self {
+            Self::Granted { identity, .. }
+            | Self::Exchanging { before: Some((identity, _)), .. }
+                if is_of_access(api) =>
+            {
+                Ok(identity.clone())
+            }
+            Self::Expected | Self::Exchanging { .. } if is_of_access(api) => {
+                Ok(Identity::unknown())
+            }
+            _ => self.authenticated(api.name(), now),
+        }
+    }
+
+    /// Who the client is, if its session is valid now; `sent` names its request for the error.
+    pub(crate) fn authenticated(
+        &self,
+        sent: &str,
+        now: MonoTime,
+    ) -> Result<Arc<Identity>, Cow<'static, str>> {
         match self {
             Self::Refused(reason) => Err(reason.clone().into()),
-            Self::Granted { until, .. } if is_late(until) && !about_access.contains(&api) => {
+            Self::Granted { until: Some(until), .. } if *until < now => {
                 Err("the client did not authenticate again in time".into())
             }
             Self::Granted { identity, .. } => Ok(identity.clone()),
-            // A login that was begun again and never finished must not keep the rights of the last one.
-            Self::Exchanging { before: Some(identity), .. } if about_access.contains(&api) => {
-                Ok(identity.clone())
-            }
-            Self::Expected | Self::Exchanging { .. } if about_access.contains(&api) => {
-                Ok(Identity::unknown())
-            }
+            // A re-authentication that was never completed must not keep the earlier identity.
             Self::Expected | Self::Exchanging { .. } => {
-                Err(format!("{} before the client has authenticated", api.name()).into())
+                Err(format!("{sent} before the client has authenticated").into())
             }
         }
     }
+}
+
+/// Whether a client may use an API before it has authenticated.
+pub(crate) fn is_of_access(api: ApiKey) -> bool {
+    matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
 impl Identity {
@@ -302,7 +321,7 @@ impl Authentication {
         };
         let host = host_name(connection.peer.ip());
         let identity = Arc::new(Identity { principal, by_token: false, host });
-        Access::Granted { identity, until: None }
+        Access::Granted { identity, until: None, mechanism: None }
     }
 
     /// Size of the largest request of a client that is not known yet.
@@ -365,7 +384,8 @@ mod tests {
 
     #[test]
     fn only_a_client_with_limited_time_logs_in_again() {
-        let granted = |until| Access::Granted { identity: Identity::unknown(), until };
+        let granted =
+            |until| Access::Granted { identity: Identity::unknown(), until, mechanism: None };
         let (limited, at) = (granted(Some(MonoTime::ZERO)), MonoTime::from_millis);
         assert!(Access::Expected.takes_login(None, at(0)) && limited.takes_login(None, at(0)));
         assert!(!granted(None).takes_login(None, at(0)));
@@ -373,6 +393,18 @@ mod tests {
             !limited.takes_login(Some(at(1)), at(1_000))
                 && limited.takes_login(Some(at(1)), at(1_001))
         );
+    }
+
+    #[test]
+    fn an_expired_session_can_only_authenticate_again() {
+        let (identity, until) = (Identity::unknown(), Some(MonoTime::from_millis(5)));
+        let access = Access::Granted { identity, until, mechanism: Some(Mechanism::Plain) };
+        for (now, is_valid) in [(5, true), (6, false)] {
+            let now = MonoTime::from_millis(now);
+            assert_eq!(access.authenticated("a Raft message", now).is_ok(), is_valid);
+            assert_eq!(access.admit(ApiKey::Fetch, now).is_ok(), is_valid);
+            assert!(access.admit(ApiKey::SaslHandshake, now).is_ok());
+        }
     }
 
     #[test]

@@ -1,21 +1,19 @@
 //! What clients may do, by the ACLs of the cluster.
 //!
-//! The rules are exchanged whole when the metadata changes. A request keeps those of its beginning, as [`Rights`]. Each
-//! refusal is a line of the logger `kafka.authorizer.logger`, as in Kafka, and so is each change of ACLs, users and
-//! configs. Handlers ask by the methods of [`RequestContext`]; [`table`] says what each API needs.
+//! Every decision uses the ACLs of its own moment, so a request that has waited cannot use outdated ones. Handlers ask by
+//! the methods of [`RequestContext`]; [`table`] says what each API needs.
 
+mod acls;
+mod audit;
 mod table;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
 use ottla_auth::{
-    Acl, Action, Authorizer, CLUSTER_NAME, Client, Decision, Operation, PatternType, Permission,
-    Principal, ResourceType,
+    Acl, Action, CLUSTER_NAME, Client, Decision, Operation, PatternType, Permission, Principal,
+    ResourceType,
 };
 use ottla_config::AuthorizerConfig;
 use ottla_links::NodeContext;
@@ -24,20 +22,23 @@ use ottla_types::{ErrorCode, MonoTime, TopicId};
 
 use crate::authentication::Identity;
 use crate::request::RequestContext;
+use acls::{AclStore, Acls};
+pub use audit::AUDIT_LOGGER;
+use audit::{AuditLog, Entry};
 use table::Refused;
 
 /// The rules of the cluster; everything is allowed if there is no authorizer.
 #[derive(Debug)]
-pub(crate) struct Authorization(Option<Rules>);
+pub(crate) struct Authorization(Option<Arc<Rules>>);
 
 #[derive(Debug)]
 struct Rules {
-    current: ArcSwap<Authorizer>,
-    audit: Arc<Audit>,
+    acls: AclStore,
+    audit: AuditLog,
 }
 
 impl Authorization {
-    /// Without ACLs yet.
+    /// Allows only super users until [`Self::complete_loading`].
     ///
     /// # Errors
     /// `super.users` cannot be read.
@@ -47,8 +48,25 @@ impl Authorization {
             user.parse::<Principal>().map_err(|error| format!("super.users: {error}"))
         };
         let super_users = config.super_users.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let current = Authorizer::new(super_users, config.allows_without_acl);
-        Ok(Self(Some(Rules { current: ArcSwap::from_pointee(current), audit: Arc::default() })))
+        let acls = AclStore::new(super_users, config.allows_without_acl);
+        Ok(Self(Some(Arc::new(Rules { acls, audit: AuditLog::default() }))))
+    }
+
+    /// Lets the ACLs decide, once the metadata has all that were committed before the node started.
+    pub(crate) fn complete_loading(&self) {
+        self.0.iter().for_each(|rules| rules.acls.complete_loading());
+    }
+
+    /// Whether others than super users can be allowed.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.0.as_ref().is_none_or(|rules| rules.acls.is_loaded())
+    }
+
+    /// Completes when that is so.
+    pub(crate) async fn loaded(&self) {
+        if let Some(rules) = &self.0 {
+            rules.acls.loaded().await;
+        }
     }
 
     /// Whether there is an authorizer.
@@ -69,9 +87,7 @@ impl Authorization {
             }
             Some((*id, read?))
         });
-        let mut next = Authorizer::clone(&rules.current.load());
-        next.change(removed.map(|(id, _)| *id), added);
-        rules.current.store(Arc::new(next));
+        rules.acls.change(removed.map(|(id, _)| *id), added);
     }
 
     /// The rights of a client for one request.
@@ -81,8 +97,7 @@ impl Authorization {
         api: &'static str,
         now: MonoTime,
     ) -> Rights {
-        let rules = self.0.as_ref().map(|rules| (rules.current.load_full(), rules.audit.clone()));
-        Rights { identity, rules, api, now }
+        Rights { identity, rules: self.0.clone(), api, now }
     }
 }
 
@@ -103,7 +118,7 @@ pub(crate) fn acl_of(acl: &ottla_metadata::Acl) -> Option<Acl> {
 #[derive(Clone, Debug)]
 pub(crate) struct Rights {
     pub(crate) identity: Arc<Identity>,
-    rules: Option<(Arc<Authorizer>, Arc<Audit>)>,
+    rules: Option<Arc<Rules>>,
     api: &'static str,
     now: MonoTime,
 }
@@ -131,8 +146,20 @@ impl Rights {
 
     /// Whether the client may do this with some resource of the type.
     pub(crate) fn allow_some(&self, operation: Operation, kind: ResourceType) -> bool {
-        let Some((rules, _)) = &self.rules else { return true };
-        rules.authorize_by_resource_type(self.client(), operation, kind).is_allowed()
+        let Some(rules) = &self.rules else { return true };
+        match &**rules.acls.current() {
+            Acls::Loading(super_users) => super_users.contains(&self.identity.principal),
+            Acls::Loaded(acls) => {
+                acls.authorize_by_resource_type(self.client(), operation, kind).is_allowed()
+            }
+        }
+    }
+
+    /// Whether the client is denied everything for now, because the ACLs are not loaded.
+    pub(crate) fn awaits_acls(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| {
+            matches!(&**rules.acls.current(), Acls::Loading(users) if !users.contains(&self.identity.principal))
+        })
     }
 
     /// The operations that the client may do with a resource, as one bit for each code (KIP-430).
@@ -170,30 +197,27 @@ impl Rights {
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }
 
-    /// Writes to the audit log what the client has changed, without values that may be secret.
-    pub(crate) fn log_change(&self, change: fmt::Arguments<'_>) {
-        if !self.rules.as_ref().is_some_and(|(_, audit)| audit.has_line(self.now)) {
-            return;
-        }
-        let Identity { principal, host, .. } = &*self.identity;
-        tracing::info!(
-            target: "kafka.authorizer.logger",
-            "Principal = {principal} from host = {host} {change} for request = {}", self.api
-        );
-    }
-
     fn client(&self) -> Client<'_> {
         Client { principal: &self.identity.principal, host: &self.identity.host }
     }
 
     fn decide(&self, operation: Operation, kind: ResourceType, name: &str, logged: bool) -> bool {
-        let Some((rules, audit)) = &self.rules else { return true };
+        let Some(rules) = &self.rules else { return true };
         let action = Action { operation, resource_type: kind, name };
-        let decision = rules.authorize(self.client(), action);
-        if !decision.is_allowed() && logged {
-            audit.refused(self, action, decision);
-        }
-        decision.is_allowed()
+        let acls = rules.acls.current();
+        let decision = match &**acls {
+            Acls::Loaded(acls) => Some(acls.authorize(self.client(), action)),
+            Acls::Loading(users) => {
+                users.contains(&self.identity.principal).then_some(Decision::SuperUser)
+            }
+        };
+        let is_allowed = decision.is_some_and(Decision::is_allowed);
+        let rule: &dyn std::fmt::Display = match &decision {
+            Some(decision) => decision,
+            None => &"AuthorizerNotReady",
+        };
+        rules.audit.decided(&Entry { rights: self, action, is_allowed, rule }, logged);
+        is_allowed
     }
 }
 
@@ -283,45 +307,6 @@ impl RequestContext {
     }
 }
 
-/// Lines in a second; further ones are counted.
-const LINES: u64 = 100;
-
-/// Bounds the lines of the audit log, so that a client without rights cannot fill the disk.
-#[derive(Debug, Default)]
-struct Audit {
-    second: AtomicU64,
-    lines: AtomicU64,
-}
-
-impl Audit {
-    /// Whether another line may be written now.
-    fn has_line(&self, now: MonoTime) -> bool {
-        let second = now.as_millis() / 1000;
-        if self.second.swap(second, Ordering::Relaxed) != second {
-            let before = self.lines.swap(0, Ordering::Relaxed);
-            if LINES < before {
-                let left_out = before - LINES;
-                tracing::info!(target: "kafka.authorizer.logger", left_out, "there were more lines, most of them of denied requests");
-            }
-        }
-        self.lines.fetch_add(1, Ordering::Relaxed) < LINES
-    }
-
-    fn refused(&self, rights: &Rights, action: Action<'_>, decision: Decision<'_>) {
-        if !self.has_line(rights.now) {
-            return;
-        }
-        let Identity { principal, host, .. } = &*rights.identity;
-        let Action { operation, resource_type, name } = action;
-        let (operation, kind, api) = (operation.title(), resource_type.title(), rights.api);
-        tracing::info!(
-            target: "kafka.authorizer.logger",
-            "Principal = {principal} is Denied operation = {operation} from host = {host} on resource = \
-             {kind}:LITERAL:{name} for request = {api} with resourceRefCount = 1 based on rule {decision}"
-        );
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ottla_metadata::{Acl as Stored, Changed};
@@ -355,6 +340,7 @@ mod tests {
             allows_without_acl: false,
         };
         let authorization = Authorization::new(Some(&config)).unwrap();
+        authorization.complete_loading();
         let may_write = |rights: &Rights| rights.allow(Operation::Write, ResourceType::Topic, "t");
         let before = ada(&authorization);
         assert!(!may_write(&before));
@@ -365,12 +351,39 @@ mod tests {
         let acl = stored(Operation::Write, "t");
         authorization.apply(&change(None, Some(acl.clone())));
         let after = ada(&authorization);
-        assert!(may_write(&after) && !may_write(&before), "a request keeps its rights");
+        assert!(
+            may_write(&after) && may_write(&before),
+            "a request that has waited sees the change"
+        );
         assert!(after.allow_some(Operation::Write, ResourceType::Topic));
         let bits = after.operations(ResourceType::Topic, "t");
         assert_eq!(bits, 1 << Operation::Write.code() | 1 << Operation::Describe.code());
         authorization.apply(&change(Some(acl), None));
         assert!(!may_write(&ada(&authorization)));
+    }
+
+    #[test]
+    fn only_super_users_are_allowed_until_the_acls_are_loaded() {
+        for (super_user, is_allowed) in [("User:root", false), ("User:ada", true)] {
+            let super_users = vec![super_user.to_owned()];
+            let config = AuthorizerConfig { super_users, allows_without_acl: true };
+            let authorization = Authorization::new(Some(&config)).unwrap();
+            let change = Changed { old: None, new: Some(stored(Operation::Write, "t")) };
+            authorization
+                .apply(&ImageDelta { acls: vec![(Uuid::ONE, change)], ..Default::default() });
+            let rights = ada(&authorization);
+            let decisions = || {
+                [
+                    rights.allow(Operation::Write, ResourceType::Topic, "t"),
+                    rights.allow_cluster(Operation::Describe),
+                    rights.allow_some(Operation::Write, ResourceType::Topic),
+                    !rights.awaits_acls(),
+                ]
+            };
+            assert_eq!(decisions(), [is_allowed; 4]);
+            authorization.complete_loading();
+            assert_eq!(decisions(), [true; 4]);
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! unknown version is answered (KIP-511).
 
 use std::borrow::Cow;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,10 +19,9 @@ use ottla_protocol::{ApiKey, ProduceRequest, RequestHeader, ResponseHeader};
 use ottla_telemetry::{Client, Sender};
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::api;
-use crate::authentication::Access;
+use crate::authentication::{Access, is_of_access};
 use crate::parts::{Parts, Uses};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
@@ -44,8 +43,6 @@ pub(crate) struct ClientSession {
 /// The service behind all listeners of a node.
 pub(crate) struct Dispatcher {
     parts: Arc<Parts>,
-    /// Set once the broker has been unfenced for the first time; a later fence does not hold up clients.
-    started: AtomicBool,
 }
 
 impl Service for Dispatcher {
@@ -67,6 +64,24 @@ impl Service for Dispatcher {
             renewed: None,
             receive_max,
         }
+    }
+
+    /// As in Kafka, a broker accepts clients once it is unfenced. So none is told of missing topics by a broker that has
+    /// not read its metadata, and none is authenticated by credentials or trust stores that were replaced meanwhile.
+    fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let node = &self.parts.node;
+        let is_controller = node.config.load().listeners.is_controller(listener);
+        let is_early = is_controller && node.layers.load().starts_early(listener);
+        Box::pin(async move {
+            if !is_controller {
+                let mut phase = self.parts.node.registration.phase.subscribe();
+                // This cannot fail: the node has the sender.
+                let _ = phase.wait_for(|phase| Phase::Running <= *phase).await;
+            }
+            if !is_early {
+                self.parts.authorization.loaded().await;
+            }
+        })
     }
 
     /// A client that is not known yet may send little.
@@ -96,19 +111,12 @@ impl Service for Dispatcher {
         }
         let received = self.parts.node.clock.now();
         match self.read_header(session, connection, &frame, received) {
-            Ok(Parsed::Request(ctx, body)) => {
-                if session.kind == ListenerKind::Broker
-                    && let Some(start) = self.start_in_progress()
-                {
-                    if ctx.api == ApiKey::ApiVersions {
-                        // Records the client's software in the session. The answer is dropped, because it would be
-                        // outdated after the start.
-                        let _ = handle(&self.parts, session, ctx.clone(), body.clone());
-                    }
-                    return answer_after(start, self.parts.clone(), session.clone(), ctx, body);
-                }
-                handle(&self.parts, session, ctx, body)
+            Ok(Parsed::Request(ctx, body))
+                if ctx.rights.awaits_acls() && !is_of_access(ctx.api) =>
+            {
+                route_when_loaded(self.parts.clone(), ctx, body)
             }
+            Ok(Parsed::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
             Ok(Parsed::Answered(answer)) => Handled::Now(answer),
             Err(reason) => Handled::Now(Answer::Close(reason)),
         }
@@ -181,40 +189,40 @@ fn handle(
     }
 }
 
-/// Answers a client's request that came during the start once the start is complete. As in Kafka, clients do not get
-/// errors for topics that are missing only because the metadata is not loaded yet.
-fn answer_after(
-    mut start: watch::Receiver<Phase>,
-    parts: Arc<Parts>,
-    mut session: ClientSession,
-    mut ctx: RequestContext,
-    body: Reader,
-) -> Handled {
+/// How long a request to a controller waits for the ACLs before it is denied. A normal start takes less.
+const ACL_LOADING_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn route_when_loaded(parts: Arc<Parts>, mut ctx: RequestContext, body: Reader) -> Handled {
     Handled::later(async move {
-        // An error means that the node stops; then the answer does not matter.
-        let _ = start.wait_for(|phase| Phase::Running <= *phase).await;
+        let _ = tokio::time::timeout(ACL_LOADING_TIMEOUT, parts.authorization.loaded()).await;
         ctx.begun = parts.node.clock.now();
-        handle(&parts, &mut session, ctx, body).answer().await
+        api::route(&parts, ctx, body).answer().await
     })
 }
 
 impl Dispatcher {
     /// A service for the listeners of this node.
     pub(crate) fn new(parts: Arc<Parts>) -> Self {
-        Self { parts, started: AtomicBool::new(false) }
+        Self { parts }
     }
 
     /// Passes a message of another controller to the quorum; there is no answer.
     fn peer_message(&self, session: &ClientSession, frame: Bytes) -> Answer {
-        let Access::Granted { identity, .. } = &*session.access.lock() else {
-            return Answer::Close("a controller has not authenticated".into());
-        };
-        let authorization = &self.parts.authorization;
         let now = self.parts.node.clock.now();
-        if !authorization
-            .rights(identity.clone(), "Raft", now)
-            .allow_cluster(Operation::ClusterAction)
-        {
+        let identity = match session.access.lock().authenticated("a Raft message", now) {
+            Ok(identity) => identity,
+            Err(reason) => return Answer::Close(reason),
+        };
+        let rights = self.parts.authorization.rights(identity, "Raft", now);
+        if rights.awaits_acls() {
+            let principal = &rights.identity.principal;
+            let text = format!(
+                "{principal} sends Raft messages, which need a super user until this controller has loaded the ACLs: \
+                 add the principal of the controllers to super.users"
+            );
+            return Answer::Close(text.into());
+        }
+        if !rights.allow_cluster(Operation::ClusterAction) {
             return Answer::Close("only controllers may speak to the quorum".into());
         }
         let mut body = Reader::new(frame);
@@ -242,7 +250,7 @@ impl Dispatcher {
         connection: &Arc<ConnectionContext>,
         frames: &[Bytes],
     ) -> Option<Vec<Handled>> {
-        if frames.len() < 2 || self.start_in_progress().is_some() {
+        if frames.len() < 2 {
             return None;
         }
         let received = self.parts.node.clock.now();
@@ -264,18 +272,6 @@ impl Dispatcher {
         let replies = api::produce::handle_run(parts, contexts.iter().zip(requests).collect());
         let handled = contexts.into_iter().zip(replies).zip(timers);
         Some(handled.map(|((ctx, reply), timer)| settle(ctx, reply, timer)).collect())
-    }
-
-    /// The broker's phase to wait on, if it has not served clients yet.
-    fn start_in_progress(&self) -> Option<watch::Receiver<Phase>> {
-        if self.started.load(Ordering::Acquire) {
-            return None;
-        }
-        if self.parts.node.phase()? < Phase::Running {
-            return Some(self.parts.node.registration.phase.subscribe());
-        }
-        self.started.store(true, Ordering::Release);
-        None
     }
 
     fn read_header(

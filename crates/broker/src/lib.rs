@@ -27,6 +27,7 @@ mod request_timer;
 pub mod storage;
 mod topic_creation;
 
+pub use authorization::AUDIT_LOGGER;
 pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use node::{Node, StartError, StartOptions};
 pub use ottla_net::BindError;

@@ -20,6 +20,7 @@ use crate::parts::Parts;
 use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 
 mod assemble;
+mod catch_up;
 mod certificates;
 mod format;
 mod listeners;
@@ -220,6 +221,7 @@ impl Node {
         let (lifecycle, mut reports) = assemble::start_reports(&parts, &listeners);
         reports.push(metadata::retry_partitions(&parts, publisher));
         reports.extend(metadata_directory.as_ref().map(metadata::keep_reserve));
+        reports.extend(catch_up::complete_acl_loading(&parts));
         let server = listeners::serve(&parts, listeners);
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);

@@ -45,7 +45,7 @@ pub(crate) struct RequestContext {
     pub(crate) bytes: u64,
     /// When the frame was received completely.
     pub(crate) received: MonoTime,
-    /// When the handler was called: at once, unless the node was still starting.
+    /// When the handler was called: at once, unless the request has waited for the ACLs.
     pub(crate) begun: MonoTime,
     /// Set for the inner request of an Envelope, whose response is returned as bytes.
     pub(crate) forwarded: bool,
@@ -84,5 +84,44 @@ impl<R: Send + 'static> Reply<R> {
     /// A response that comes later.
     pub(crate) fn later(wait: impl Future<Output = R> + Send + 'static) -> Self {
         Self::Later(Box::pin(async move { Self::Now(wait.await) }))
+    }
+
+    /// The same reply, whose wait goes on in a task of its own if the connection closes. A task from the beginning would
+    /// lose the order of the connection's requests.
+    pub(crate) fn completed_in_any_case(self) -> Self {
+        let Self::Later(wait) = self else { return self };
+        let mut unfinished = Unfinished(Some(wait));
+        Self::Later(Box::pin(async move {
+            let reply = unfinished.0.as_mut().expect("it is taken only below").await;
+            unfinished.0.take();
+            reply
+        }))
+    }
+}
+
+struct Unfinished<R: Send + 'static>(Option<Pending<R>>);
+
+impl<R: Send + 'static> Drop for Unfinished<R> {
+    fn drop(&mut self) {
+        if let (Some(wait), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn(wait);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_dropped_reply_is_completed_only_on_request() {
+        for is_completed in [false, true] {
+            let (done, completed) = oneshot::channel();
+            let reply = Reply::later(async move { done.send(()) });
+            drop(if is_completed { reply.completed_in_any_case() } else { reply });
+            assert_eq!(completed.await.is_ok(), is_completed);
+        }
     }
 }

@@ -6,10 +6,16 @@ use std::sync::Arc;
 use ottla_codec::Str;
 use ottla_coordinators::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_links::{Forwarder, NodeContext};
-use ottla_protocol::CreateTopicsRequest;
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::{ApiKey, CreateTopicsRequest};
 use ottla_types::{ErrorCode, TopicName};
 use parking_lot::Mutex;
+
+use crate::api::forward::send_for_client;
+use crate::request::RequestContext;
+
+/// Every KRaft controller has it. From version 6 on a client above its mutation quota is rejected (KIP-599).
+const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Asks the controller for missing topics, for each only once at a time.
 pub(crate) struct TopicCreation {
@@ -25,8 +31,12 @@ impl TopicCreation {
         Self { node, forwarder, creating: Mutex::default() }
     }
 
-    /// Asks the controller to create topics that clients asked for; returns at once.
-    pub(crate) fn create_missing(self: &Arc<Self>, topics: Vec<TopicName>) {
+    /// Asks the controller to create topics, in the name of `client` or of this broker; returns at once.
+    pub(crate) fn create_missing(
+        self: &Arc<Self>,
+        topics: Vec<TopicName>,
+        client: Option<&RequestContext>,
+    ) {
         let mut fresh = Vec::new();
         {
             let mut creating = self.creating.lock();
@@ -39,9 +49,9 @@ impl TopicCreation {
         if fresh.is_empty() {
             return;
         }
-        let creation = self.clone();
+        let (creation, client) = (self.clone(), client.cloned());
         tokio::spawn(async move {
-            creation.create(creation.with_defaults(&fresh)).await;
+            creation.create(creation.with_defaults(&fresh), client.as_ref()).await;
             let mut creating = creation.creating.lock();
             fresh.iter().for_each(|topic| {
                 creating.remove(topic);
@@ -50,12 +60,23 @@ impl TopicCreation {
     }
 
     /// Creates topics; returns those that the controller has refused, with its reasons.
-    pub(crate) async fn create(&self, topics: Vec<CreatableTopic>) -> Vec<(Str, String)> {
+    pub(crate) async fn create(
+        &self,
+        topics: Vec<CreatableTopic>,
+        client: Option<&RequestContext>,
+    ) -> Vec<(Str, String)> {
         let timeout = self.node.config.load().network.request_timeout;
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
-        let answered = self.forwarder.send(&request).await.map(|it| it.topics);
-        let answered = answered.inspect_err(
+        let answered = match client {
+            Some(client) => {
+                let (api, version) = (ApiKey::CreateTopics, CREATE_TOPICS_VERSION);
+                let ctx = RequestContext { api, version, ..client.clone() };
+                send_for_client(&self.forwarder, &ctx, &request).await
+            }
+            None => self.forwarder.send(&request).await,
+        };
+        let answered = answered.map(|it| it.topics).inspect_err(
             |error| tracing::warn!(%error, "topics could not be created automatically"),
         );
         let mut refused = Vec::new();

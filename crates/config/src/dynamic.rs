@@ -14,6 +14,7 @@ use crate::{
     protection,
     settings::Texts,
     table,
+    value::split_list,
 };
 
 /// The brokers that a dynamic config applies to.
@@ -99,6 +100,13 @@ impl Layers {
     /// The static settings are invalid.
     pub fn config(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
         BrokerConfig::read(&self.merged)
+    }
+
+    /// Whether a controller listener accepts connections before the ACLs are loaded (`early.start.listeners`).
+    pub fn starts_early(&self, listener: &str) -> bool {
+        let is_named =
+            |list: &String| split_list(list).iter().any(|it| it.eq_ignore_ascii_case(listener));
+        self.fixed.get("early.start.listeners").is_none_or(is_named)
     }
 
     /// Configs in effect of a topic with these overrides, and overrides that were left out.

@@ -281,6 +281,17 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
              own org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
         )
     });
+    for name in r.list("early.start.listeners").iter().map(|name| name.to_uppercase()) {
+        let listeners = &config.listeners;
+        let exists =
+            listeners.is_controller(&name) || listeners.all.iter().any(|it| it.name == name);
+        r.require(exists, || {
+            format!(
+                "early.start.listeners contains listener {name}, but this is not contained in listeners or \
+                 controller.listener.names"
+            )
+        });
+    }
     let protected = &config.security.listeners;
     for (name, listener) in protected {
         let offers_some = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();

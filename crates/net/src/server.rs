@@ -122,7 +122,11 @@ impl Server {
                 ids: Arc::clone(&ids),
                 drained: drained.clone(),
             };
-            tokio::spawn(acceptor.run())
+            let ready = Arc::clone(&shared.service).ready(&acceptor.listener.name);
+            tokio::spawn(async move {
+                ready.await;
+                acceptor.run().await;
+            })
         });
         let acceptors = acceptors.collect();
         Self { addresses, stats, budget, draining, acceptors, open }

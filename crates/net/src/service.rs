@@ -66,6 +66,12 @@ pub trait Service: Send + Sync + 'static {
         handled
     }
 
+    /// Completes when a listener may accept connections. Until then they wait in its backlog.
+    fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let _ = listener;
+        Box::pin(async {})
+    }
+
     /// The connection has ended; requests that still waited were dropped before.
     fn closed(&self, session: Self::Session, connection: &Arc<ConnectionContext>) {
         let _ = (session, connection);

@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::str::FromStr as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ottla_broker::{LogLevel, LogLevels, ROOT_LOGGER};
+use ottla_broker::{AUDIT_LOGGER, LogLevel, LogLevels, ROOT_LOGGER};
 use ottla_cli::LogFormat;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, reload};
 
-/// Loggers beside the root: the crates that log.
+use crate::escape::EscapedFields;
+
+/// Loggers beside the root: the audit log, and the crates that log.
 const LOGGERS: &[&str] = &[
+    AUDIT_LOGGER,
     "ottla_broker",
     "ottla_client",
     "ottla_group",
@@ -38,7 +41,7 @@ pub(crate) fn start(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let lines = match format {
         LogFormat::Text => {
             let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            lines.with_ansi(colour).with_target(false).boxed()
+            lines.fmt_fields(EscapedFields).with_ansi(colour).with_target(false).boxed()
         }
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };

@@ -61,8 +61,8 @@ pub(crate) fn handle(
     if !ctx.rights.allow_cluster(Operation::ClusterAction) {
         return Reply::Now(refused(ErrorCode::ClusterAuthorizationFailed));
     }
-    let active = parts.quorum.status().active;
-    if !active {
+    // The ACLs of a controller that has just become active are loaded a moment later.
+    if !parts.quorum.status().active || !parts.authorization.is_loaded() {
         return Reply::Now(refused(ErrorCode::NotController));
     }
     let (inner, body) = match inner(parts, ctx, &request) {

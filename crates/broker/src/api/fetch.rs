@@ -89,10 +89,17 @@ pub(crate) fn handle(
                 return plan.answer_when_committed(read, true).await;
             }
         }
-        let read = match plan.changed.clone() {
+        let mut read = match plan.changed.clone() {
             Some(changed) => plan.wait_as_replica(&changed, deadline).await,
             None => plan.wait(deadline).await,
         };
+        // The client chooses how long it waits, and may have lost its permission meanwhile.
+        let targets = plan.context.targets();
+        let barred = Barred::of(&plan.parts.node, &plan.ctx, plan.replica.is_some(), targets);
+        if barred != plan.barred {
+            plan.barred = barred;
+            read = plan.read(false);
+        }
         plan.answer_when_committed(read, false).await
     })
 }

@@ -137,7 +137,7 @@ fn leader_of(
     let image = node.image.load();
     let Some(topic) = image.topic(name) else {
         if let Ok(topic) = TopicName::parse(name) {
-            topic_creation.create_missing(vec![topic]);
+            topic_creation.create_missing(vec![topic], None);
         }
         return Err(ErrorCode::CoordinatorNotAvailable.into());
     };

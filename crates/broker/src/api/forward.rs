@@ -42,6 +42,16 @@ where
     Reply::Later(wait)
 }
 
+/// Sends a request of this broker in the name of a client, so that the controller applies the client's ACLs and quotas.
+/// `ctx` has the API and the version of `request`.
+pub(crate) async fn send_for_client<Q: Message, R: Message>(
+    forwarder: &Forwarder,
+    ctx: &RequestContext,
+    request: &Q,
+) -> Result<R, ForwardError> {
+    unwrap(ctx, forwarder.exchange(&envelope(ctx, request)?).await?)
+}
+
 fn envelope<Q: Message>(
     ctx: &RequestContext,
     request: &Q,

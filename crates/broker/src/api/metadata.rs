@@ -48,7 +48,7 @@ pub(crate) fn handle(
             && (ctx.version < 4 || request.allow_auto_topic_creation);
         let (answers, missing) = answers(&image, &asked, ctx, auto_create);
         if auto_create {
-            topic_creation.create_missing(missing);
+            topic_creation.create_missing(missing, Some(ctx));
         }
         answers
     };

@@ -57,7 +57,7 @@ pub(crate) fn handshake(
     };
     let mut access = session.access.lock();
     let before = match &*access {
-        Access::Granted { identity, .. } => Some(identity.clone()),
+        Access::Granted { identity, mechanism, .. } => mechanism.map(|it| (identity.clone(), it)),
         Access::Expected | Access::Exchanging { .. } | Access::Refused(_) => None,
     };
     session.renewed = before.is_some().then_some(now);
@@ -173,6 +173,9 @@ fn new_keys(
     login.issuer()?.new_keys(message.token.expose(), parts.node.clock.both())
 }
 
+/// Characters of a user name that the log of a failed authentication shows.
+const USER_SHOWN_MAX: usize = 256;
+
 /// Why a client is refused.
 struct Refusal {
     code: ErrorCode,
@@ -205,12 +208,20 @@ fn advance(
         let text = "SaslAuthenticate request received without a preceding SaslHandshake request";
         return Err(Refusal { code: ErrorCode::IllegalSaslState, ..Refusal::new(text, text) });
     };
+    if let Some((_, earlier)) = before.as_ref().filter(|(_, earlier)| *earlier != mechanism) {
+        let (name, earlier) = (mechanism.name(), earlier.name());
+        let text = format!(
+            "SASL mechanism '{name}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
+        );
+        return Err(Refusal::new(text.clone(), &text));
+    }
     let authentication = &parts.authentication;
     let login = authentication.sasl(&connection.listener);
     let (image, nonce) = (parts.node.image.load(), ottla_sys::random_bytes());
     let now = parts.node.clock.both();
     let known =
         authentication.known(login.map(|login| (login, mechanism)), &image, nonce, now.wall);
+    let user = exchange.claimed_user(message);
     let step = exchange.step(message, &known);
     let (proved, answer) = match step {
         Ok(Step::Next(exchange, answer)) => {
@@ -218,10 +229,15 @@ fn advance(
             return Ok((answer, None));
         }
         Ok(Step::Done(proved, answer)) => (proved, answer),
-        Err(refused) => return Err(Refusal::new(refused.to_string(), &refused.cause())),
+        Err(refused) => {
+            let user =
+                user.map(|user| format!(", user {user:.USER_SHOWN_MAX$}")).unwrap_or_default();
+            let cause = format!("{} ({}{user})", refused.cause(), mechanism.name());
+            return Err(Refusal::new(refused.to_string(), &cause));
+        }
     };
     let Proved { principal, by_token, expires } = proved;
-    if let Some(before) = before.filter(|before| before.principal != principal) {
+    if let Some((before, _)) = before.filter(|(before, _)| before.principal != principal) {
         let text = format!(
             "Cannot change principals during re-authentication from {} to {principal}",
             before.principal
@@ -231,7 +247,8 @@ fn advance(
     let lifetime = login.and_then(|login| login.lifetime(mechanism, expires, now.wall));
     let host = ottla_auth::host_name(connection.peer.ip());
     let identity = Arc::new(Identity { principal, by_token, host });
-    *access = Access::Granted { identity, until: lifetime.map(|time| now.mono.after(time)) };
+    let until = lifetime.map(|time| now.mono.after(time));
+    *access = Access::Granted { identity, until, mechanism: Some(mechanism) };
     Ok((answer, lifetime))
 }
 

@@ -39,6 +39,6 @@ fn check_member(member: &str) -> Result<(), Refusal> {
 /// Has the share coordinators' topic made, if it is missing.
 fn need_topic(parts: &Parts) {
     if parts.node.image.load().topic(SHARE_TOPIC).is_none() {
-        parts.topic_creation.create_missing(Vec::from_iter(TopicName::parse(SHARE_TOPIC)));
+        parts.topic_creation.create_missing(Vec::from_iter(TopicName::parse(SHARE_TOPIC)), None);
     }
 }

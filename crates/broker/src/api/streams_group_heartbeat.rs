@@ -211,7 +211,7 @@ async fn create_topics(parts: &Parts, ctx: &RequestContext, assignment: &mut Str
         });
         let failures = tokio::time::timeout(
             assignment.interval,
-            parts.topic_creation.create(topics.collect()),
+            parts.topic_creation.create(topics.collect(), Some(ctx)),
         );
         let Some((name, why)) = failures.await.ok().and_then(|all| all.into_iter().next()) else {
             assignment.interval = assignment.interval.min(SOON);

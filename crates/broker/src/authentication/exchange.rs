@@ -150,6 +150,18 @@ pub(crate) enum Step {
 }
 
 impl Exchange {
+    /// Who the client claims to be, for the log of a failure. Tokens and tickets name nobody before they are verified.
+    pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
+        match self {
+            Self::First(Mechanism::Plain) => Some(PlainMessage::parse(message).ok()?.user.clone()),
+            Self::First(Mechanism::Scram(mechanism)) => {
+                Some(ScramServer::start(*mechanism, message).ok()?.user().to_owned())
+            }
+            Self::Proof(_, _, proved) => Some(proved.principal.name().to_owned()),
+            Self::First(_) | Self::OAuthRefused(_) | Self::Ticket(_) => None,
+        }
+    }
+
     /// Handles a message of the client.
     pub(crate) fn step(self, message: &[u8], known: &Known<'_>) -> Result<Step, Refused> {
         match self {

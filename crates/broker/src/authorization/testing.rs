@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_auth::{Acl, Authorizer, Operation, Principal, ResourceType};
+use ottla_auth::{Acl, Operation, Principal, ResourceType};
 use ottla_net::ConnectionContext;
 use ottla_protocol::ApiKey;
 use ottla_types::{MonoTime, Uuid};
 
-use super::{Audit, Rights};
+use super::{AclStore, AuditLog, Rights, Rules};
 use crate::authentication::Identity;
 use crate::request::{ListenerKind, RequestContext};
 
@@ -23,9 +23,10 @@ pub(crate) fn request_of(api: ApiKey, version: i16, may: Option<May<'_>>) -> Req
             let id = Uuid(u128::try_from(at + 1).unwrap().to_be_bytes());
             (id, Acl::allow(principal.clone(), operation, kind, name))
         };
-        let mut rules = Authorizer::new([], false);
-        rules.change([], may.iter().enumerate().map(acl));
-        (Arc::new(rules), Arc::<Audit>::default())
+        let acls = AclStore::new(Vec::new(), false);
+        acls.change([], may.iter().enumerate().map(acl));
+        acls.complete_loading();
+        Arc::new(Rules { acls, audit: AuditLog::default() })
     });
     let address = SocketAddr::from(([127, 0, 0, 1], 9));
     let connection = Arc::new(ConnectionContext::detached(1, "PLAINTEXT", address, address));

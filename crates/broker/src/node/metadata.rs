@@ -194,8 +194,13 @@ pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> 
     }
     // Before the bootstrap records there is nothing to follow, and partitions on disk are not stray.
     if !delta.is_empty() && image.metadata_version().is_some() {
-        apply_configs(parts, &delta, image);
-        parts.authorization.apply(&delta);
+        // Configs and ACLs also follow the images that partitions skip, so they must see what was removed since those.
+        let previous = node.image.load();
+        let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
+        let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
+        let settings = since_previous.as_ref().unwrap_or(&delta);
+        apply_configs(parts, settings, image);
+        parts.authorization.apply(settings);
         if follows && node.is_broker() {
             parts.replicas.apply(&delta, image);
             parts.coordinators.apply(&delta, image);

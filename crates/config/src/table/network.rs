@@ -19,8 +19,7 @@ pub(super) const KEYS: &[Key] = &[
     string("security.inter.broker.protocol").or("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .doc("Security protocol among brokers; set this or inter.broker.listener.name, not both."),
     list("early.start.listeners").null().list(&[], true).high()
-        .meaningless("every listener opens as soon as its requests can be answered")
-        .doc("Listeners that open before the authorizer has started."),
+        .doc("Controller listeners that accept super users before the ACLs are loaded; by default all of them. Broker listeners always wait."),
     int("num.network.threads").or("3").at_least(1).high().cluster_wide()
         .meaningless("each connection is a task of the async runtime")
         .doc("Threads that read requests and write responses for each listener."),

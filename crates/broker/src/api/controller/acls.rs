@@ -14,7 +14,7 @@ use ottla_protocol::delete_acls_response::{
 };
 use ottla_types::ErrorCode;
 
-use super::{ask, mismatched, outcome, right, told};
+use super::{ask_audited, mismatched, outcome, right, told};
 use crate::authorization::{self, Rights};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
@@ -29,7 +29,7 @@ pub(crate) fn create(
     let valid = request.creations.iter().zip(&checks).filter(|(_, check)| check.is_ok());
     let acls: Vec<Acl> = valid.map(|(creation, _)| acl(creation)).collect();
     let (permitted, rights, asked) = (permitted(parts, ctx), ctx.rights.clone(), acls.clone());
-    ask(permitted, parts.controller.as_ref(), Request::CreateAcls(acls), move |answer| {
+    ask_audited(permitted, parts.controller.as_ref(), Request::CreateAcls(acls), move |answer| {
         let answer = match answer {
             Ok(Response::AclsCreated(results)) => Ok(results),
             other => Err(other.err().unwrap_or_else(mismatched)),
@@ -100,7 +100,7 @@ pub(crate) fn delete(
     let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
     let asked = filters.len();
     let (permitted, rights) = (permitted(parts, ctx), ctx.rights.clone());
-    ask(permitted, parts.controller.as_ref(), Request::DeleteAcls(filters), move |answer| {
+    ask_audited(permitted, parts.controller.as_ref(), Request::DeleteAcls(filters), move |answer| {
         let results = match answer {
             Ok(Response::AclsDeleted(results)) => results,
             other => vec![Err(other.err().unwrap_or_else(mismatched)); asked],

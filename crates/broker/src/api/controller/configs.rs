@@ -18,7 +18,7 @@ use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_protocol::*;
 use ottla_types::ErrorCode;
 
-use super::{ask, mismatched, outcome, right, right_to, told};
+use super::{ask_audited, mismatched, outcome, right, right_to, told};
 use crate::api::alter_configs::{AlterRequest, Named, Verdict, changes_of};
 use crate::api::broker_loggers;
 use crate::authorization::Rights;
@@ -71,7 +71,7 @@ pub(crate) fn incremental(
     let names = |ops: Vec<(String, ConfigOp)>| ops.into_iter().map(|(name, _)| name).collect();
     let changer = changer(ctx, request.validate_only);
     let asked = resources.into_iter().map(|(resource, ops)| (resource, names(ops))).collect();
-    ask(Ok(()), controller, decision, move |answer| {
+    ask_audited(Ok(()), controller, decision, move |answer| {
         let mut told = refused;
         told.extend(results(answer, asked, changer.as_ref()));
         told.extend(logged);
@@ -184,7 +184,7 @@ pub(crate) fn replace(
         validate_only: request.validate_only,
         forwarded: ctx.forwarded,
     });
-    ask(Ok(()), controller, decision, move |answer| {
+    ask_audited(Ok(()), controller, decision, move |answer| {
         let mut told = refused;
         told.extend(results(answer, asked, changer.as_ref()));
         AlterConfigsRequest::response(told.into_iter())
@@ -249,7 +249,7 @@ pub(crate) fn quotas(
     let asked: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
     let validate_only = request.validate_only;
     let decision = Request::AlterQuotas(AlterQuotas { entries, validate_only });
-    ask(right(ctx), controller, decision, move |answer| {
+    ask_audited(right(ctx), controller, decision, move |answer| {
         use alter_client_quotas_response::{EntityData, EntryData};
         let results: Vec<(NameValues, Verdict)> = match answer {
             Ok(Response::QuotasAltered(altered)) => altered

@@ -55,6 +55,16 @@ pub(crate) fn ask<R: Send + 'static>(
     Reply::later(async move { answer(wait.await) })
 }
 
+/// As [`ask`], for a change that `answer` writes to the audit log. It does so even if the client disconnects first.
+pub(crate) fn ask_audited<R: Send + 'static>(
+    right: Outcome,
+    controller: Option<&ControllerHandle>,
+    request: Request,
+    answer: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
+) -> Reply<R> {
+    ask(right, controller, request, answer).completed_in_any_case()
+}
+
 /// What a request within a quota uses.
 pub(super) type Limited<'a> = (Option<&'a ControllerHandle>, &'a Arc<NodeContext>, &'a Arc<Quotas>);
 

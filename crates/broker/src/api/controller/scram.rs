@@ -9,7 +9,7 @@ use ottla_metadata::controller::{AlterScram, Outcome, Request, Response, ScramUp
 use ottla_protocol::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use ottla_protocol::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
-use super::{ask, mismatched, outcome, right};
+use super::{ask_audited, mismatched, outcome, right};
 use crate::request::{Reply, RequestContext};
 
 /// Handles AlterUserScramCredentials.
@@ -31,7 +31,7 @@ pub(crate) fn alter(
     });
     let changes = AlterScram { deletions: deletions.collect(), upsertions: upsertions.collect() };
     let (decision, rights) = (Request::AlterScram(changes), ctx.rights.clone());
-    ask(right(ctx), controller, decision, move |answer| {
+    ask_audited(right(ctx), controller, decision, move |answer| {
         let results: Vec<(String, Outcome)> = match answer {
             Ok(Response::ScramAltered(results)) => results,
             other => {

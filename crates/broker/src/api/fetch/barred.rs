@@ -1,6 +1,6 @@
 //! The topics of a fetch that its client may not read.
 //!
-//! They are found out once for each request, however many partitions it names and however often they are read.
+//! They are found out when a request arrives and after it has waited, however many partitions it names and however often they are read.
 
 use std::collections::HashMap;
 

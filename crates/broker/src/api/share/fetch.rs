@@ -233,6 +233,21 @@ impl Fetch {
             (records, acquired.into_iter().map(wire).collect());
     }
 
+    /// The member chooses how long it waits, and may have lost a permission meanwhile.
+    fn authorize_again(&mut self) {
+        if !self.ctx.rights.are_limited() {
+            return;
+        }
+        let group = self.ctx.check_group(&self.id.0);
+        let check = |(place, _): &(Place, _)| {
+            let topic = || self.ctx.check_topic_at(&self.parts.node, Some(place.0), "");
+            Some((*place, group.and_then(|()| topic()).err()?))
+        };
+        for (place, code) in Vec::from_iter(self.queues.iter().filter_map(check)) {
+            self.note(place, Err(code.into()));
+        }
+    }
+
     /// The session may end while the fetch waits, and would not release what it gets afterwards.
     fn is_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
@@ -249,6 +264,9 @@ impl Fetch {
             // Records may have come before the registration.
             self.deliver(true);
             may_wait = self.is_done || timeout_at(deadline, wait.done()).await.is_ok();
+            if !self.is_done {
+                self.authorize_again();
+            }
             if goes_on(&self) {
                 self.deliver(may_wait);
             }

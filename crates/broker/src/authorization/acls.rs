@@ -1,0 +1,71 @@
+//! The ACLs that requests are decided by.
+//!
+//! A node that starts has the ACLs of its disk, which may be outdated or missing. They are collected out of reach of any
+//! decision until the node has caught up with the metadata; meanwhile only super users are allowed, as in Kafka.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use ottla_auth::{Acl, Authorizer, Principal};
+use ottla_types::Uuid;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// What a decision can be based on.
+#[derive(Debug)]
+pub(super) enum Acls {
+    /// The node has not caught up, so only these super users are allowed.
+    Loading(Vec<Principal>),
+    /// It has all changes that were committed before the node started.
+    Loaded(Authorizer),
+}
+
+#[derive(Debug)]
+pub(super) struct AclStore {
+    /// Follows the metadata from the start.
+    collected: Mutex<Authorizer>,
+    current: ArcSwap<Acls>,
+    loaded: watch::Sender<bool>,
+}
+
+impl AclStore {
+    pub(super) fn new(super_users: Vec<Principal>, allows_without_acl: bool) -> Self {
+        Self {
+            collected: Mutex::new(Authorizer::new(super_users.clone(), allows_without_acl)),
+            current: ArcSwap::from_pointee(Acls::Loading(super_users)),
+            loaded: watch::Sender::new(false),
+        }
+    }
+
+    pub(super) fn current(&self) -> Guard<Arc<Acls>> {
+        self.current.load()
+    }
+
+    pub(super) fn change(
+        &self,
+        removed: impl IntoIterator<Item = Uuid>,
+        added: impl IntoIterator<Item = (Uuid, Acl)>,
+    ) {
+        let mut collected = self.collected.lock();
+        collected.change(removed, added);
+        if self.is_loaded() {
+            self.current.store(Arc::new(Acls::Loaded(collected.clone())));
+        }
+    }
+
+    /// Lets the collected ACLs decide from now on.
+    pub(super) fn complete_loading(&self) {
+        let collected = self.collected.lock();
+        self.current.store(Arc::new(Acls::Loaded(collected.clone())));
+        self.loaded.send_replace(true);
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(**self.current(), Acls::Loaded(_))
+    }
+
+    pub(super) async fn loaded(&self) {
+        // This cannot fail: the store has the sender.
+        let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
+    }
+}

@@ -1,0 +1,100 @@
+//! The audit log, `kafka.authorizer.logger`.
+//!
+//! It has every change. Denials are rate-limited, so that a client without permissions cannot fill the disk. As in Kafka,
+//! level DEBUG adds the allowed requests, and TRACE the decisions that only filter a response.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_auth::Action;
+use ottla_types::MonoTime;
+
+use super::Rights;
+use crate::authentication::Identity;
+
+/// Name of the logger.
+pub const AUDIT_LOGGER: &str = "kafka.authorizer.logger";
+
+/// Denials that are logged per second; further ones are counted.
+const DENIALS_PER_SECOND: u64 = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct AuditLog {
+    second: AtomicU64,
+    denials: AtomicU64,
+}
+
+/// One decision, in the words of Kafka's audit log.
+pub(super) struct Entry<'a> {
+    pub(super) rights: &'a Rights,
+    pub(super) action: Action<'a>,
+    pub(super) is_allowed: bool,
+    pub(super) rule: &'a dyn fmt::Display,
+}
+
+impl AuditLog {
+    /// Logs a decision; `is_requested` is false if it only filters a response.
+    pub(super) fn decided(&self, entry: &Entry<'_>, is_requested: bool) {
+        match (is_requested, entry.is_allowed) {
+            (false, _) => tracing::trace!(target: AUDIT_LOGGER, "{entry}"),
+            (true, true) => tracing::debug!(target: AUDIT_LOGGER, "{entry}"),
+            (true, false) if self.admits_denial(entry.rights.now) => {
+                tracing::info!(target: AUDIT_LOGGER, "{entry}");
+            }
+            (true, false) => {}
+        }
+    }
+
+    fn admits_denial(&self, now: MonoTime) -> bool {
+        let second = now.as_millis() / 1000;
+        // A request that has waited brings an earlier time.
+        if self.second.fetch_max(second, Ordering::Relaxed) < second {
+            let before = self.denials.swap(0, Ordering::Relaxed);
+            if DENIALS_PER_SECOND < before {
+                let left_out = before - DENIALS_PER_SECOND;
+                tracing::info!(target: AUDIT_LOGGER, left_out, "further requests were denied");
+            }
+        }
+        self.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_PER_SECOND
+    }
+}
+
+impl fmt::Display for Entry<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { rights, action: Action { operation, resource_type, name }, rule, .. } = self;
+        let Identity { principal, host, .. } = &*rights.identity;
+        let (operation, kind, api) = (operation.title(), resource_type.title(), rights.api);
+        let result = if self.is_allowed { "Allowed" } else { "Denied" };
+        write!(
+            f,
+            "Principal = {principal} is {result} operation = {operation} from host = {host} on resource = \
+             {kind}:LITERAL:{name} for request = {api} with resourceRefCount = 1 based on rule {rule}"
+        )
+    }
+}
+
+impl Rights {
+    /// Logs what the client has changed, if there is an authorizer. `change` must have no secret values.
+    pub(crate) fn log_change(&self, change: fmt::Arguments<'_>) {
+        if self.are_limited() {
+            let (Identity { principal, host, .. }, api) = (&*self.identity, self.api);
+            tracing::info!(target: AUDIT_LOGGER, "Principal = {principal} from host = {host} {change} for request = {api}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denials_are_limited_per_second() {
+        let log = AuditLog::default();
+        let admitted =
+            |millis| (0..150).filter(|_| log.admits_denial(MonoTime::from_millis(millis))).count();
+        assert_eq!(
+            [admitted(1_000), admitted(1_999), admitted(2_000), admitted(0)],
+            [100, 0, 100, 0]
+        );
+    }
+}

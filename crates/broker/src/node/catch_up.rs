@@ -1,0 +1,36 @@
+//! Finds out when a node's metadata has everything that was committed before the node started.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use crate::parts::Parts;
+
+/// The quorum's status changes without a notification.
+const STATUS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Starts the task that completes the loading of the ACLs at that moment.
+pub(super) fn complete_acl_loading(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
+    let parts = parts.authorization.is_on().then(|| parts.clone())?;
+    Some(tokio::spawn(async move {
+        let mut published = parts.node.published.subscribe();
+        while !has_caught_up(&parts) {
+            let _ = tokio::time::timeout(STATUS_INTERVAL, published.changed()).await;
+        }
+        parts.authorization.complete_loading();
+    }))
+}
+
+/// A record that this process has caused comes after all that were committed before its start.
+fn has_caught_up(parts: &Parts) -> bool {
+    let (node, status) = (&parts.node, parts.quorum.status());
+    let (image, process) = (node.image.load(), node.identity.incarnation);
+    let Some(version) = image.metadata_version() else { return false };
+    let controller = image.controllers().get(&node.id());
+    // Before controllers registered, the leader's epoch is the best evidence that a follower has.
+    let goes_by_epoch = status.active || !node.is_broker() && !version.controller_registration();
+    image.is_registered(node.id(), process)
+        || controller.is_some_and(|own| own.incarnation == process)
+        || goes_by_epoch && status.leader.is_some() && image.epoch() == status.epoch
+}
