@@ -105,11 +105,14 @@ fn login_modules_hide_their_values() {
         r#"a.Plain required username="alice" password="x{MARK}=y" /* or */ user_b='{MARK}\101'; // end
         a.OAuth required unsecuredLoginStringClaim_sub="{MARK}" unsecuredLoginNumberClaim_n="7";"#
     );
+    let has_marked_name = |module: &JaasModule| {
+        module.class.contains(MARK) || module.options().any(|(name, _)| name.contains(MARK))
+    };
     with_random("login_modules", |random| {
         let modules = JaasModule::parse_all(&damaged_text(&text, random));
         match &modules {
             // Damage may also make a name of a value.
-            Ok(modules) if format!("{modules:?}").contains(MARK) => {}
+            Ok(modules) if modules.iter().any(has_marked_name) => {}
             _ => hides_secrets(&modules),
         }
         for module in modules.iter().flatten() {

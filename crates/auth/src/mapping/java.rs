@@ -1,9 +1,16 @@
 //! Regular expressions and replacements as Java applies them.
 //!
-//! Expressions are compiled by crate `regex`: without look-around and back-references, which it reports, but with a
-//! bounded time for any name that a client sends. Longer ones than [`NAME_MAX`] fit no expression.
+//! Only expressions with look-around or back-references backtrack, and only up to a limit; a name that exceeds it gets
+//! no principal. Names longer than [`NAME_MAX`] fit no expression.
 
-use regex::{Captures, Regex, RegexBuilder};
+use fancy_regex::{Captures, Regex, RegexBuilder};
+
+/// Steps back that one search may take.
+const BACKTRACK_LIMIT: usize = 100_000;
+
+/// A search was stopped at [`BACKTRACK_LIMIT`]. Another rule must not apply instead: Java would have completed this one.
+#[derive(Debug)]
+pub(super) struct TooComplex;
 
 /// Compiled expressions may take this many bytes.
 const SIZE_LIMIT: usize = 1 << 20;
@@ -25,16 +32,18 @@ impl Pattern {
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let compile = |text: &str| {
             RegexBuilder::new(text)
-                .size_limit(SIZE_LIMIT)
+                .delegate_size_limit(SIZE_LIMIT)
+                .backtrack_limit(BACKTRACK_LIMIT)
                 .build()
                 .map_err(|error| error.to_string())
         };
+        let text = &escape_quotations(text);
         Ok(Self { anywhere: compile(text)?, whole: compile(&format!(r"\A(?:{text})\z"))? })
     }
 
     /// Java's `matches`.
-    pub(super) fn is_whole(&self, text: &str) -> bool {
-        text.len() <= NAME_MAX && self.whole.is_match(text)
+    pub(super) fn is_whole(&self, text: &str) -> Result<bool, TooComplex> {
+        Ok(text.len() <= NAME_MAX && self.whole.is_match(text).map_err(|_| TooComplex)?)
     }
 
     /// Number of groups in parentheses.
@@ -43,20 +52,34 @@ impl Pattern {
     }
 
     /// Java's `replaceFirst`.
-    pub(super) fn replace_first(&self, text: &str, replacement: &Replacement) -> String {
+    pub(super) fn replace_first(
+        &self,
+        text: &str,
+        replacement: &Replacement,
+    ) -> Result<String, TooComplex> {
         self.replace(text, replacement, 1)
     }
 
     /// Java's `replaceAll`: unlike in Rust, an empty match may follow another match at once.
-    pub(super) fn replace_all(&self, text: &str, replacement: &Replacement) -> String {
+    pub(super) fn replace_all(
+        &self,
+        text: &str,
+        replacement: &Replacement,
+    ) -> Result<String, TooComplex> {
         self.replace(text, replacement, usize::MAX)
     }
 
-    fn replace(&self, text: &str, replacement: &Replacement, at_most: usize) -> String {
+    fn replace(
+        &self,
+        text: &str,
+        replacement: &Replacement,
+        at_most: usize,
+    ) -> Result<String, TooComplex> {
         let mut result = String::new();
         let (mut copied, mut from) = (0, 0);
         for _ in 0..at_most {
-            let Some(found) = self.anywhere.captures_at(text, from) else { break };
+            let found = self.anywhere.captures_from_pos(text, from).map_err(|_| TooComplex)?;
+            let Some(found) = found else { break };
             let Some(whole) = found.get(0) else { break };
             result.push_str(text.get(copied..whole.start()).unwrap_or_default());
             replacement.append(&found, &mut result);
@@ -64,14 +87,32 @@ impl Pattern {
             // After an empty match the search goes on behind the next letter.
             let skipped = text.get(copied..).and_then(|rest| rest.chars().next());
             from = match skipped {
-                _ if !whole.is_empty() => copied,
+                _ if whole.start() < copied => copied,
                 Some(letter) => copied.saturating_add(letter.len_utf8()),
                 None => break,
             };
         }
         result.push_str(text.get(copied..).unwrap_or_default());
-        result
+        Ok(result)
     }
+}
+
+/// Rewrites Java's `\Q...\E`, between which every character means itself.
+fn escape_quotations(text: &str) -> String {
+    let (mut escaped, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once('\\') {
+        escaped.push_str(before);
+        rest = if let Some(quoted) = after.strip_prefix('Q') {
+            let (quoted, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
+            escaped.push_str(&regex::escape(quoted));
+            after
+        } else {
+            let mut after = after.chars();
+            escaped.extend(['\\'].into_iter().chain(after.next()));
+            after.as_str()
+        };
+    }
+    escaped + rest
 }
 
 /// A part of a replacement.
@@ -141,7 +182,7 @@ impl Replacement {
         Ok(Self(parts))
     }
 
-    fn append(&self, found: &Captures<'_>, result: &mut String) {
+    fn append(&self, found: &Captures<'_, str>, result: &mut String) {
         for part in &self.0 {
             let group = match part {
                 Part::Letter(letter) => {

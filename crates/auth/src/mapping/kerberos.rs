@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::java::{NAME_MAX, Pattern, Replacement};
+use super::java::{NAME_MAX, Pattern, Replacement, TooComplex};
 use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "sasl.kerberos.principal.to.local.rules";
@@ -86,40 +86,40 @@ impl KerberosRules {
         if realm.contains(['/', '@']) || parts.len() > 3 {
             return Err(no_rule());
         }
-        let found = self.0.iter().find_map(|rule| rule.apply(&parts));
-        let (found, case) = found.ok_or_else(no_rule)?;
+        let found = self.0.iter().find_map(|rule| rule.apply(&parts).transpose());
+        let (found, case) = found.and_then(Result::ok).ok_or_else(no_rule)?;
         if found.contains(['/', '@']) { Err(no_rule()) } else { Ok(case.apply(found)) }
     }
 }
 
 impl Rule {
     /// What the rule makes of the realm and the parts of a name, if it is for them.
-    fn apply(&self, parts: &[&str]) -> Option<(String, Case)> {
+    fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, TooComplex> {
         let format = match self {
             Self::Default(realm) => {
                 let first = parts.get(1).filter(|_| parts.first() == Some(&realm.as_str()));
-                return first.map(|&first| (first.to_owned(), Case::Kept));
+                return Ok(first.map(|&first| (first.to_owned(), Case::Kept)));
             }
             Self::Format(format) => format,
         };
         if parts.len() != format.components.saturating_add(1) {
-            return None;
+            return Ok(None);
         }
         let mut name = String::new();
         for (text, part) in &format.parts {
             name.push_str(text);
             name.push_str(part.and_then(|part| parts.get(part)).copied().unwrap_or_default());
         }
-        let is_wanted = format.wanted.as_ref().is_none_or(|wanted| wanted.is_whole(&name));
+        let is_wanted = format.wanted.as_ref().map_or(Ok(true), |wanted| wanted.is_whole(&name))?;
         if name.len() > NAME_MAX || !is_wanted {
-            return None;
+            return Ok(None);
         }
         let name = match &format.substitution {
-            Some((pattern, replacement, true)) => pattern.replace_all(&name, replacement),
-            Some((pattern, replacement, false)) => pattern.replace_first(&name, replacement),
+            Some((pattern, replacement, true)) => pattern.replace_all(&name, replacement)?,
+            Some((pattern, replacement, false)) => pattern.replace_first(&name, replacement)?,
             None => name,
         };
-        Some((name, format.case))
+        Ok(Some((name, format.case)))
     }
 }
 

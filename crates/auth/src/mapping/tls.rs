@@ -65,16 +65,18 @@ impl TlsNameRules {
     ///
     /// No rule fits.
     pub fn apply(&self, name: &str) -> Result<String, NoRule> {
+        let no_rule = || NoRule { name: name.to_owned(), key: KEY };
         for rule in &self.0 {
-            match rule {
-                Rule::Default => return Ok(name.to_owned()),
-                Rule::Replace { pattern, replacement, case } if pattern.is_whole(name) => {
-                    return Ok(case.apply(pattern.replace_all(name, replacement)));
-                }
-                Rule::Replace { .. } => {}
+            let Rule::Replace { pattern, replacement, case } = rule else {
+                return Ok(name.to_owned());
+            };
+            if pattern.is_whole(name).map_err(|_| no_rule())? {
+                return Ok(
+                    case.apply(pattern.replace_all(name, replacement).map_err(|_| no_rule())?)
+                );
             }
         }
-        Err(NoRule { name: name.to_owned(), key: KEY })
+        Err(no_rule())
     }
 }
 
@@ -164,10 +166,26 @@ mod tests {
     }
 
     #[test]
+    fn look_around_and_quotations_work_as_in_java() {
+        let map = |rules: &str, name: &str| TlsNameRules::parse(rules).unwrap().apply(name).ok();
+        let not_admin = "RULE:^CN=(?!admin)(.*?)(?<!-test),.*$/$1/,DEFAULT";
+        assert_eq!(map(not_admin, DUKE).as_deref(), Some("Duke"));
+        assert_eq!(map(not_admin, "CN=admin,O=a").as_deref(), Some("CN=admin,O=a"));
+        let quoted = r"RULE:^CN=(\w+),\QO=a.b (c)\E\\Q?$/$1/";
+        assert_eq!(map(quoted, r"CN=x,O=a.b (c)\").as_deref(), Some("x"));
+        assert_eq!(map(quoted, r"CN=x,O=axb (c)\"), None);
+        assert_eq!(
+            map(r"RULE:(a|aa)+\1(?=b)/x/,DEFAULT", &"a".repeat(100)),
+            None,
+            "too many steps"
+        );
+    }
+
+    #[test]
     fn errors_say_what_to_do() {
         let error = TlsNameRules::parse("DEFAULT, RULE:(a/b/").unwrap_err();
         assert!(
-            error.to_string().starts_with("the rule `RULE:(a/b/` cannot be used: regex"),
+            error.to_string().starts_with("the rule `RULE:(a/b/` cannot be used: Parsing error"),
             "{error}"
         );
         let rules = TlsNameRules::parse("RULE:a/b/").unwrap();
