@@ -176,6 +176,8 @@ fn metrics_want_the_login_and_health_does_not() -> Result<()> {
     let other = format!("{}/../tls/tests/stores/ca.pem", env!("CARGO_MANIFEST_DIR"));
     let distrusting = [&get[..], &["--http-ca", &other]].concat();
     check_failure("no trust", &ottla(&distrusting)?, 4, &["certificate"])?;
+    let idle = (0..200).map(|_| std::net::TcpStream::connect(&node.http));
+    let _idle = idle.collect::<Result<Vec<_>, _>>()?;
     let shown = succeeds(&[&trusting[..], &["--http-token-file", &token]].concat(), "")?;
     for listener in ["CLIENTS", "CONTROLLER", "ottla.http.listener"] {
         ensure!(shown.contains(listener), "{listener}: {shown}");

@@ -1,5 +1,6 @@
 //! Accepts connections for axum, over TLS if the listener has a certificate.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use std::time::Duration;
 use ottla_net::{BoundListener, TlsStream};
 use ottla_tls::ServerTls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
-/// Handshakes that may be under way; further clients are turned away, since one could begin many and end none.
+/// Handshakes that may be under way; a further one ends the oldest, so that idle connections cannot keep probes out.
 const HANDSHAKES_MAX: usize = 64;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -21,6 +22,8 @@ pub(super) struct Connections {
     tls: Option<Arc<ServerTls>>,
     /// Connections whose handshake is not done.
     shaking: JoinSet<Option<(Stream, SocketAddr)>>,
+    /// Their tasks, oldest first.
+    order: VecDeque<AbortHandle>,
 }
 
 /// A connection with or without TLS.
@@ -32,7 +35,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> ReadWrite for S {}
 
 impl Connections {
     pub(super) fn new(listener: BoundListener, tls: Option<Arc<ServerTls>>) -> Self {
-        Self { listener, tls, shaking: JoinSet::new() }
+        Self { listener, tls, shaking: JoinSet::new(), order: VecDeque::new() }
     }
 }
 
@@ -51,9 +54,13 @@ impl axum::serve::Listener for Connections {
             };
             match (accepted, &self.tls) {
                 (Ok((stream, peer)), None) => return (Box::new(stream), peer),
-                (Ok((stream, peer)), Some(tls)) if self.shaking.len() < HANDSHAKES_MAX => {
+                (Ok((stream, peer)), Some(tls)) => {
+                    self.order.retain(|task| !task.is_finished());
+                    if HANDSHAKES_MAX <= self.order.len() {
+                        self.order.pop_front().inspect(AbortHandle::abort);
+                    }
                     let tls = tls.clone();
-                    self.shaking.spawn(async move {
+                    let task = self.shaking.spawn(async move {
                         match TlsStream::accept(stream, &tls, HANDSHAKE_MAX).await {
                             Ok(stream) => Some((Box::new(stream) as Stream, peer)),
                             Err(reason) => {
@@ -62,9 +69,7 @@ impl axum::serve::Listener for Connections {
                             }
                         }
                     });
-                }
-                (Ok((_, peer)), _) => {
-                    tracing::debug!(%peer, "too many handshakes of the HTTP listener");
+                    self.order.push_back(task);
                 }
                 // Accepting fails if the connection is closed already or no file descriptor is free; an immediate retry
                 // would spin.
