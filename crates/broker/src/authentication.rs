@@ -6,24 +6,28 @@
 mod exchange;
 mod issuer;
 mod kerberos;
+mod metrics;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use ottla_auth::{JaasModule, Principal, ScramDecoy, TlsNameRules, host_name};
-use ottla_config::{Listener, ListenerSecurity, SecurityConfig, SecurityProtocol};
+use ottla_config::{BrokerConfig, ListenerSecurity, SecurityProtocol};
 use ottla_links::Clock;
 use ottla_metadata::{ClusterImage, TokenKey};
 use ottla_net::ConnectionContext;
 use ottla_protocol::ApiKey;
 use ottla_types::{MonoTime, WallTime};
-use tokio::task::JoinHandle;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 pub(crate) use exchange::{Exchange, Known, Mechanism, Proved, Step};
 pub(crate) use issuer::Issuer;
 use kerberos::Kerberos;
+pub(crate) use metrics::Outcome;
 
 /// Who a client is, and from where it comes.
 #[derive(Debug)]
@@ -136,7 +140,8 @@ impl Identity {
 /// How clients of one listener authenticate.
 #[derive(Debug)]
 pub(crate) struct Login {
-    protocol: SecurityProtocol,
+    /// What it was made from.
+    settings: ListenerSecurity,
     mechanisms: Vec<Mechanism>,
     /// Login modules by the name of their mechanism.
     modules: BTreeMap<String, Vec<JaasModule>>,
@@ -184,7 +189,7 @@ impl Login {
         });
         let kerberos = kerberos.transpose();
         let login = Self {
-            protocol: security.protocol,
+            settings: security.clone(),
             issuer: issuer.transpose()?,
             kerberos: kerberos.map_err(|error: String| wrong("sasl.jaas.config", &error))?,
             mechanisms,
@@ -248,11 +253,15 @@ impl Login {
     }
 }
 
+/// By the name of this node's listener; those without protection are missing.
+type Logins = BTreeMap<String, Arc<Login>>;
+
 /// How clients of all listeners authenticate.
 #[derive(Debug)]
 pub(crate) struct Authentication {
-    /// By the name of this node's listener; those without protection are missing.
-    listeners: BTreeMap<String, Login>,
+    listeners: ArcSwap<Logins>,
+    /// Notified when they are replaced.
+    replaced: Notify,
     decoy: ScramDecoy,
     tokens: Option<TokenKey>,
     /// Pause before a client learns that it is refused.
@@ -263,33 +272,57 @@ pub(crate) struct Authentication {
 const USUAL_ITERATIONS: u32 = 4_096;
 
 impl Authentication {
-    /// Reads the settings of this node's `own` listeners; `random` are random bytes that stay secret.
+    /// Reads the settings of this node's listeners; `random` are random bytes that stay secret.
     ///
     /// # Errors
     /// A setting cannot be used. The text names it.
-    pub(crate) fn new(
-        config: &SecurityConfig,
-        own: &[Listener],
-        random: [u8; 32],
-    ) -> Result<Self, String> {
-        let secured = own.iter().filter_map(|own| config.listeners.get_key_value(&own.name));
-        let login = |(name, security): (&String, &ListenerSecurity)| {
-            Ok((name.clone(), Login::new(name, security)?))
-        };
-        let tokens = config.tokens.as_ref();
+    pub(crate) fn new(config: &BrokerConfig, random: [u8; 32]) -> Result<Self, String> {
+        let tokens = config.security.tokens.as_ref();
         // Every broker of a cluster has the same secret, if there is one, and so invents the same credentials.
         let secret = tokens.map_or(&random[..], |tokens| tokens.secret.expose().as_bytes());
-        Ok(Self {
-            listeners: secured.map(login).collect::<Result<_, String>>()?,
+        let authentication = Self {
+            listeners: ArcSwap::default(),
+            replaced: Notify::new(),
             decoy: ScramDecoy::new(secret, USUAL_ITERATIONS),
             tokens: tokens.map(|tokens| TokenKey::new(&tokens.secret)),
-            refusal_delay: config.failed_login_delay,
-        })
+            refusal_delay: config.security.failed_login_delay,
+        };
+        authentication.listeners.store(Arc::new(authentication.logins(config)?));
+        Ok(authentication)
+    }
+
+    /// Reads other settings for [`Self::replace`]. Listeners whose SASL settings are the same keep their state.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub(crate) fn logins(&self, config: &BrokerConfig) -> Result<Logins, String> {
+        let (current, all) = (self.listeners.load(), &config.security.listeners);
+        let login = |(name, security): (&String, &ListenerSecurity)| {
+            let is_same = |it: &&Arc<Login>| {
+                it.settings.sasl == security.sasl
+                    && it.settings.tls.principal_rules == security.tls.principal_rules
+            };
+            let kept = current.get(name).filter(is_same).cloned();
+            Ok((name.clone(), kept.map_or_else(|| Login::new(name, security).map(Arc::new), Ok)?))
+        };
+        config
+            .listeners
+            .all
+            .iter()
+            .filter_map(|own| all.get_key_value(&own.name))
+            .map(login)
+            .collect()
+    }
+
+    /// Authenticates by these settings from now on. Clients that have authenticated stay connected.
+    pub(crate) fn replace(&self, logins: Logins) {
+        self.listeners.store(Arc::new(logins));
+        self.replaced.notify_one();
     }
 
     /// How clients of this listener authenticate, if it has SASL.
-    pub(crate) fn sasl(&self, listener: &str) -> Option<&Login> {
-        self.listeners.get(listener).filter(|login| login.protocol.has_sasl())
+    pub(crate) fn sasl(&self, listener: &str) -> Option<Arc<Login>> {
+        self.listeners.load().get(listener).filter(|it| it.settings.protocol.has_sasl()).cloned()
     }
 
     /// How far a client has come that has just connected.
@@ -298,7 +331,7 @@ impl Authentication {
         if self.sasl(&connection.listener).is_some() {
             return Access::Expected;
         }
-        let login = self.listeners.get(&*connection.listener);
+        let login = self.listeners.load().get(&*connection.listener).cloned();
         // Without a name it must not pass for a client that has shown no certificate.
         if connection
             .tls
@@ -311,7 +344,7 @@ impl Authentication {
         }
         let certificate = connection.tls.as_ref().and_then(|tls| tls.name.as_deref());
         let principal = match login.zip(certificate) {
-            Some((login, name)) if login.protocol == SecurityProtocol::Ssl => {
+            Some((login, name)) if login.settings.protocol == SecurityProtocol::Ssl => {
                 match login.names.apply(name) {
                     Ok(name) => Principal::user(&name),
                     Err(error) => return Access::Refused(error.to_string()),
@@ -326,28 +359,31 @@ impl Authentication {
 
     /// Size of the largest request of a client that is not known yet.
     pub(crate) fn receive_max(&self, listener: &str) -> usize {
-        self.listeners.get(listener).map_or(usize::MAX, |login| login.receive_max)
+        self.listeners.load().get(listener).map_or(usize::MAX, |login| login.receive_max)
     }
 
     /// What is known while a client of this mechanism is checked.
     pub(crate) fn known<'a>(
         &'a self,
-        login: Option<(&'a Login, Mechanism)>,
+        (login, mechanism): (&'a Login, Mechanism),
         image: &'a ClusterImage,
         nonce: ottla_auth::NonceBytes,
         now: WallTime,
     ) -> Known<'a> {
-        let modules = login.map_or(&[][..], |(login, mechanism)| login.modules(mechanism));
-        let login = login.map(|(login, _)| login);
-        let (issuer, kerberos) = (login.and_then(Login::issuer), login.and_then(Login::kerberos));
+        let (modules, issuer, kerberos) =
+            (login.modules(mechanism), login.issuer(), login.kerberos());
         let (decoy, tokens) = (&self.decoy, self.tokens.as_ref());
         Known { modules, issuer, kerberos, image, decoy, nonce, now, tokens }
     }
 
-    /// Starts to fetch the keys of identity providers.
-    pub(crate) fn keep_keys(&self, clock: Clock) -> Vec<JoinHandle<()>> {
-        let issuers = self.listeners.values().filter_map(|login| login.issuer.clone());
-        issuers.map(|issuer| tokio::spawn(issuer.keep_keys(clock))).collect()
+    /// Keeps fetching the keys of the current identity providers.
+    pub(crate) async fn keep_keys(&self, clock: Clock) {
+        loop {
+            let listeners = self.listeners.load_full();
+            let issuers = listeners.values().filter_map(|login| login.issuer.clone());
+            let _fetching: JoinSet<()> = issuers.map(|issuer| issuer.keep_keys(clock)).collect();
+            self.replaced.notified().await;
+        }
     }
 }
 
@@ -367,7 +403,7 @@ mod tests {
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let layers = Layers::new(pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect());
         let config = layers.config().map_err(|errors| format!("{errors:?}"))?;
-        let made = Authentication::new(&config.security, &config.listeners.all, [0; 32])?;
+        let made = Authentication::new(&config, [0; 32])?;
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
         Ok(made.first(&ConnectionContext::detached(1, "IN", at, at)))
     }

@@ -21,7 +21,7 @@ use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
 use crate::api;
-use crate::authentication::{Access, is_of_access};
+use crate::authentication::{Access, Outcome, is_of_access};
 use crate::parts::{Parts, Uses};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
@@ -56,6 +56,13 @@ impl Service for Dispatcher {
         };
         let client = self.parts.telemetry.clients.opened(connection, self.parts.node.clock.now());
         let access = self.parts.authentication.first(connection);
+        match access {
+            Access::Granted { .. } => {
+                Outcome::Succeeded.count(&self.parts.node.metrics, &connection.listener)
+            }
+            Access::Refused(_) => self.handshake_failed(&connection.listener),
+            Access::Expected | Access::Exchanging { .. } => {}
+        }
         let receive_max = self.parts.authentication.receive_max(&connection.listener);
         ClientSession {
             kind,
@@ -90,6 +97,10 @@ impl Service for Dispatcher {
             Access::Granted { .. } => configured,
             _ => configured.min(session.receive_max),
         }
+    }
+
+    fn handshake_failed(&self, listener: &str) {
+        Outcome::Failed.count(&self.parts.node.metrics, listener);
     }
 
     fn closed(&self, session: ClientSession, connection: &Arc<ConnectionContext>) {
@@ -203,6 +214,7 @@ fn route_when_loaded(parts: Arc<Parts>, mut ctx: RequestContext, body: Reader) -
 impl Dispatcher {
     /// A service for the listeners of this node.
     pub(crate) fn new(parts: Arc<Parts>) -> Self {
+        Outcome::register(&parts.node.metrics, &parts.node.config.load().listeners.all);
         Self { parts }
     }
 

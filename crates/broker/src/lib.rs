@@ -21,6 +21,7 @@ mod figures;
 mod log_levels;
 mod node;
 mod parts;
+mod permissions;
 mod quotas;
 mod request;
 mod request_timer;

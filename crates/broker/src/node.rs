@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Layers, Loaded};
+use ottla_config::{Layers, Loaded, Lookup, NoLookup};
 use ottla_controller::lifecycle::Lifecycle;
 use ottla_controller::publisher::{Publisher, PublisherThread};
 use ottla_controller::quorum::{MetadataDiskError, QuorumThread};
@@ -26,11 +26,13 @@ mod format;
 mod listeners;
 mod metadata;
 mod protection;
+mod reconfigure;
 
 use protection::Protection;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::limit_connections;
+pub(crate) use reconfigure::{apply_security, is_security_config, validate_security};
 
 /// How a node is started.
 #[non_exhaustive]
@@ -49,6 +51,8 @@ pub struct StartOptions {
     pub http_optional: bool,
     /// Levels of this process's loggers, for the resource BROKER_LOGGER; without them it is empty.
     pub log_levels: Option<Arc<dyn LogLevels>>,
+    /// Resolves references to config providers in dynamic configs; by default none can be resolved.
+    pub lookup: Arc<dyn Lookup + Send + Sync>,
 }
 
 impl std::fmt::Debug for StartOptions {
@@ -73,6 +77,7 @@ impl StartOptions {
             formatting: None,
             http_optional: false,
             log_levels: None,
+            lookup: Arc::new(NoLookup),
         }
     }
 }
@@ -211,6 +216,7 @@ impl Node {
             metadata,
             publisher: &publisher,
             log_levels: options.log_levels,
+            lookup: options.lookup,
             authentication,
             authorization,
             certificates,

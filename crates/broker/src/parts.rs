@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_codec::Str;
+use ottla_config::Lookup;
 use ottla_controller::quorum::{ControllerHandle, QuorumHandle};
 use ottla_coordinators::Coordinators;
 use ottla_links::{Controllers, Forwarder, NodeContext};
@@ -64,6 +65,10 @@ pub(crate) struct Parts {
     pub(crate) connections: LimitsHandle,
     /// Levels of this process's loggers, if the program around the node lets them be changed.
     pub(crate) log_levels: Option<Arc<dyn LogLevels>>,
+    /// Resolves references in dynamic configs.
+    pub(crate) lookup: Arc<dyn Lookup + Send + Sync>,
+    /// Held while security settings are read and applied, so that older ones never replace newer ones.
+    pub(crate) reconfiguring: Mutex<()>,
     /// Set when the node stops: fetches that wait for data are answered with what there is.
     pub(crate) stopping: AtomicBool,
     /// Notified then.

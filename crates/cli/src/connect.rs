@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ottla_client::{Admin, Client, ClientOptions, HostPort, Security};
+use ottla_console::SystemLookup;
 use ottla_console::{METADATA_MAX_AGE, report_waits, start_patience};
 
 use crate::args::ConnectionArgs;
@@ -45,6 +46,8 @@ fn security(path: &Path) -> Result<Security, Failure> {
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
     let entries = ottla_config::properties::read(&bytes).map_err(|error| wrong(&error))?;
     let properties = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
+    let properties = ottla_config::complete_client_settings(properties, &SystemLookup)
+        .map_err(|error| wrong(&error))?;
     Security::from_properties(&properties).map_err(|error| wrong(&error))
 }
 

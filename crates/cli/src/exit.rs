@@ -126,7 +126,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     })
 }
 
-fn of_code(code: ErrorCode) -> Exit {
+pub(crate) fn of_code(code: ErrorCode) -> Exit {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId

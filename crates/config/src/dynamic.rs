@@ -12,7 +12,8 @@ use crate::{
     error::ConfigError,
     key::Scope,
     protection,
-    settings::Texts,
+    provider::{Lookup, Providers},
+    settings::{Texts, is_sensitive},
     table,
     value::split_list,
 };
@@ -102,6 +103,34 @@ impl Layers {
         BrokerConfig::read(&self.merged)
     }
 
+    /// As [`Self::config`], with the references in dynamic configs resolved. Only providers that the static settings
+    /// declare count, so that the operator decides what those who may alter configs can make the node read.
+    ///
+    /// # Errors
+    /// A reference cannot be resolved, or the result is invalid.
+    pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
+        let (providers, mut texts) = (Providers::declared(&self.fixed)?, (*self.merged).clone());
+        let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
+        for (name, text) in self.merged.iter().filter(|(name, _)| is_dynamic(*name)) {
+            texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
+            if let Some(provider) = providers.undeclared(text).filter(|_| is_sensitive(name)) {
+                return Err(ConfigError::rule(format!(
+                    "{name} refers to the config provider {provider}, which config.providers of this node's file does not declare"
+                )));
+            }
+        }
+        BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))
+    }
+
+    /// The layers with these as the dynamic configs of a target.
+    #[must_use]
+    pub fn with_target(&self, target: Target, configs: &Texts) -> Self {
+        match target {
+            Target::ClusterDefault => self.combined(configs, &self.broker),
+            Target::Broker => self.combined(&self.cluster, configs),
+        }
+    }
+
     /// Whether a controller listener accepts connections before the ACLs are loaded (`early.start.listeners`).
     pub fn starts_early(&self, listener: &str) -> bool {
         let is_named =
@@ -122,10 +151,7 @@ impl Layers {
     /// rule.
     pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
-        let layers = match target {
-            Target::ClusterDefault => self.combined(configs, &self.broker),
-            Target::Broker => self.combined(&self.cluster, configs),
-        };
+        let layers = self.with_target(target, configs);
         let first = |problems: Vec<ConfigError>| problems.into_iter().next();
         if let Some(problem) = BrokerConfig::read(&layers.merged).err().and_then(first) {
             return Err(problem);
@@ -226,7 +252,7 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
         )?;
     }
     refuse(
-        "These configs need a security feature that is not supported yet",
+        "These configs need a Java class or a feature that Ottla does not have",
         select(&|name| {
             let text = configs.get(name).map_or("", String::as_str);
             // The rules between keys know whether a listener needs the others.
@@ -354,7 +380,7 @@ mod tests {
         ] {
             assert_eq!(check(Broker, harmless), "fine", "{harmless}");
         }
-        assert!(check(Broker, "principal.builder.class=com.acme.B").contains("security feature"));
+        assert!(check(Broker, "principal.builder.class=com.acme.B").contains("Java class"));
         assert_eq!(check(Broker, "log.cleaner.threads=2"), "fine");
         assert!(check(Broker, "log.cleaner.threads=0").contains("should be at least 1"));
         assert!(check(Broker, "log.cleaner.threads=3").contains("double the current value 1"));

@@ -54,7 +54,11 @@ fn of_others(name: &str, settings: Option<&Settings>) -> Option<String> {
     let reason = match former::what_became_of(name) {
         Some(reason) => format!("no effect: {reason}"),
         None if AUTHORIZER_KEYS.contains(&name) => {
-            "it belongs to Kafka's authorizer, which is not supported yet".to_owned()
+            let effect = match name {
+                "super.users" => "these principals may do everything, as in User:admin;User:broker",
+                _ => "if true, everyone may use a resource that has no ACL",
+            };
+            format!("with authorizer.class.name, {effect}")
         }
         None => return None,
     };
@@ -203,15 +207,15 @@ fn status(key: &Key) -> String {
     match key.status {
         Status::Refused(feature) if key.is_of_secure_listeners() => {
             format!(
-                "no effect while all listeners are PLAINTEXT; others refuse to start, since this is not supported yet: {feature}"
+                "no effect while all listeners are PLAINTEXT; otherwise a value other than Kafka's own needs {feature}, and the node refuses to start"
             )
         }
         Status::Used => "has this effect".to_owned(),
         Status::Meaningless(reason) => format!("no effect: {reason}"),
         Status::NotYet(feature) => format!("no effect, since this is not supported yet: {feature}"),
-        Status::Refused(feature) => format!(
-            "a node with this setting refuses to start, since this is not supported yet: {feature}"
-        ),
+        Status::Refused(feature) => {
+            format!("a node with this setting refuses to start, because it needs {feature}")
+        }
     }
 }
 

@@ -2,23 +2,34 @@
 //! `-Djava.security.auth.login.config=/etc/kafka/kafka_server_jaas.conf`.
 //!
 //! Its section `KafkaServer` has the modules of all listeners, and `NAME.KafkaServer` those of one. They become
-//! settings `listener.name.NAME.MECHANISM.sasl.jaas.config`, unless there are such settings.
+//! settings `listener.name.NAME.MECHANISM.sasl.jaas.config`, unless there are such settings. `KafkaClient` is for tools.
 
-use crate::{provider::Lookup, settings::Texts};
+use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::str::Chars;
 
-const FLAG: &str = "-Djava.security.auth.login.config=";
+use crate::{java_options::SystemProperties, provider::Lookup, settings::Texts};
+
+const CLIENT: &str = "KafkaClient";
 const SERVER: &str = "KafkaServer";
 
 /// A key, its value, and the number of the section's first line.
 pub(crate) type Setting = (String, String, usize);
 
-/// Path of the file, if the options of Java's virtual machine have one.
-pub(crate) fn path(options: &str) -> Option<&str> {
-    let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
-    let path = words.filter_map(|word| word.strip_prefix(FLAG)).next_back()?;
-    // Java takes `==` for: this file and no other.
-    let path = path.strip_prefix('=').unwrap_or(path);
-    Some(path.strip_prefix("file:").unwrap_or(path)).filter(|path| !path.is_empty())
+/// The first module of the section for clients that has this mechanism.
+pub(crate) fn client_module(
+    path: &str,
+    java: &SystemProperties,
+    lookup: &dyn Lookup,
+    mechanism: &str,
+) -> Result<String, String> {
+    let sections = sections(&lookup.file(path)?, java)?;
+    let mut modules = sections.into_iter().filter(|it| it.name == CLIENT).flat_map(|it| it.modules);
+    let found =
+        modules.find(|it| mechanisms(it).iter().any(|it| it.eq_ignore_ascii_case(mechanism)));
+    found.ok_or_else(|| {
+        format!("the section {CLIENT} is missing, or has no login module for {mechanism}")
+    })
 }
 
 /// The settings that follow from a file, for listeners that have none.
@@ -27,16 +38,17 @@ pub(crate) fn path(options: &str) -> Option<&str> {
 /// The file cannot be read. The text has none of its values.
 pub(crate) fn settings(
     path: &str,
+    java: &SystemProperties,
     lookup: &dyn Lookup,
     texts: &Texts,
 ) -> Result<Vec<Setting>, String> {
-    let sections = sections(&lookup.file(path)?)?;
+    let sections = sections(&lookup.file(path)?, java)?;
     let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();
     let own = get("listeners").split(',').filter_map(|one| Some(one.split_once("://")?.0));
     let others = get("controller.listener.names").split(',');
-    let mut found = Vec::new();
-    for listener in own.chain(others).chain([get("inter.broker.listener.name")]) {
-        let listener = listener.trim().to_lowercase();
+    let (mut found, mut seen): (Vec<Setting>, _) = (Vec::new(), BTreeSet::new());
+    let all = own.chain(others).chain([get("inter.broker.listener.name")]);
+    for listener in all.map(|it| it.trim().to_lowercase()).filter(|it| seen.insert(it.clone())) {
         let special = format!("{listener}.{SERVER}");
         let named = |name: &str| sections.iter().find(|section| section.name == name);
         let Some(section) = named(&special).or_else(|| named(SERVER)) else { continue };
@@ -48,9 +60,13 @@ pub(crate) fn settings(
                     "sasl.jaas.config".to_owned(),
                 ];
                 let [key, ..] = &keys;
-                let is_new = found.iter().all(|(other, ..): &Setting| other != key);
-                if is_new && !keys.iter().any(|key| texts.contains_key(key)) {
-                    found.push((key.clone(), module.clone(), section.line));
+                if keys.iter().any(|key| texts.contains_key(key)) {
+                    continue;
+                }
+                // As in Kafka, the users of all PlainLoginModules count.
+                match found.iter_mut().find(|(other, ..)| other == key) {
+                    Some((_, modules, _)) => modules.extend([" ", module]),
+                    None => found.push((key.clone(), module.clone(), section.line)),
                 }
             }
         }
@@ -80,7 +96,7 @@ struct Section {
 
 /// Splits a file at what JAAS gives a meaning: `name { module; module; };`, with Java's comments and quotes. Errors have
 /// numbers of lines and no names: if a quote is missing, a name may be a piece of a password.
-fn sections(text: &str) -> Result<Vec<Section>, String> {
+fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
     let mut sections = Vec::new();
     let (mut open, mut word, mut line): (Option<Section>, String, usize) = (None, String::new(), 1);
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
@@ -101,19 +117,13 @@ fn sections(text: &str) -> Result<Vec<Section>, String> {
             // For Java one slash is enough.
             ('/', _) => while rest.next_if(|&next| next != '\n').is_some() {},
             ('"' | '\'', _) => {
-                word.push(char);
-                let mut is_open = true;
-                while is_open && let Some(next) = rest.next_if(|next| !['\n', '\r'].contains(next))
-                {
-                    word.push(next);
-                    is_open = next != char;
-                    if let Some(escaped) = rest.next_if(|_| next == '\\') {
-                        word.push(escaped);
-                        line += usize::from(escaped == '\n');
-                    }
+                let mut inside = quoted(&mut rest, char, &mut line);
+                if word.trim_end().ends_with('=') {
+                    inside = java.expand(&inside).ok_or_else(|| {
+                        format!("line {line} refers to a system property that is empty or not set: add -DNAME=VALUE to KAFKA_OPTS")
+                    })?;
                 }
-                // As in Java, the end of a line ends it too.
-                word.extend(Some(char).filter(|_| is_open));
+                word.extend([char].into_iter().chain(inside.chars()).chain([char]));
             }
             ('{', None) => {
                 let name = std::mem::take(&mut word).trim().trim_matches('"').to_owned();
@@ -138,6 +148,22 @@ fn sections(text: &str) -> Result<Vec<Section>, String> {
         Some(section) => Err(format!("the section of line {} has no end", section.line)),
         None => Ok(sections),
     }
+}
+
+/// The text up to the closing quote, or as in Java up to the end of the line, with its escapes.
+fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) -> String {
+    let mut inside = String::new();
+    while let Some(next) = rest.next_if(|next| !['\n', '\r'].contains(next)) {
+        if next == quote {
+            break;
+        }
+        let escaped = rest.next_if(|_| next == '\\');
+        // Java expands a value after it has removed the backslashes.
+        inside.extend((!matches!(escaped, Some('$' | '{' | '}'))).then_some(next));
+        inside.extend(escaped);
+        *line += usize::from(escaped == Some('\n'));
+    }
+    inside
 }
 
 #[cfg(test)]
@@ -171,7 +197,7 @@ mod tests {
 
     fn found(file: &'static str, texts: &[(&str, &str)]) -> Result<Vec<Setting>, String> {
         let texts = texts.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned()));
-        settings("/j.conf", &One(file), &texts.collect())
+        settings("/j.conf", &java(), &One(file), &texts.collect())
     }
 
     #[test]
@@ -209,14 +235,14 @@ mod tests {
 
     /// The modules of the only section.
     fn modules(text: &str) -> Vec<String> {
-        sections(&format!("KafkaServer {{ {text} }};")).unwrap().remove(0).modules
+        sections(&format!("KafkaServer {{ {text} }};"), &java()).unwrap().remove(0).modules
     }
 
     #[test]
     fn quotes_and_comments_end_as_in_java() {
         assert_eq!(modules("a required b='x;y' c=\"1;\n;"), ["a required b='x;y' c=\"1;\";"]);
         assert_eq!(modules("a/* ; */required/ ; }\n;"), ["a required;"]);
-        let error = sections("A { a b=\"\\\n\"; c }").err().unwrap();
+        let error = sections("A { a b=\"\\\n\"; c }", &java()).err().unwrap();
         assert_eq!(error, "in line 2 a login module does not end with a semicolon");
     }
 
@@ -272,13 +298,12 @@ mod tests {
                 }
             }
             let file = String::from_utf8_lossy(&bytes).into_owned();
-            match settings("/j.conf", &One(&file), &texts) {
+            match settings("/j.conf", &java(), &One(&file), &texts) {
                 Ok(found) => {
                     assert!(found.iter().all(|(key, ..)| key.ends_with(".sasl.jaas.config")));
                 }
                 Err(error) => assert!(!error.contains("hunter2"), "{error}"),
             }
-            let _ = path(&file);
         });
     }
 
@@ -287,21 +312,34 @@ mod tests {
         let texts = [("listeners".to_owned(), "A://:1,B://:2".to_owned())].into_iter().collect();
         for piece in ["a;", "x.PlainLoginModule a=\"b\\\"\";", "}; KafkaServer {", "/**/", "\"\n"] {
             let file = format!("KafkaServer {{ {} ;}};", piece.repeat(10_000));
-            let (found, taken) = Memory::measure(|| settings("/j.conf", &One(&file), &texts));
+            let (found, taken) =
+                Memory::measure(|| settings("/j.conf", &java(), &One(&file), &texts));
             assert!(found.is_ok_and(|found| found.len() <= 2), "{piece}");
             assert!(taken.peak < 40 * file.len(), "{piece}: {taken:?} for {} bytes", file.len());
         }
     }
 
     #[test]
-    fn the_path_stands_among_javas_options() {
-        for (options, expected) in [
-            ("-Xmx1g -Djava.security.auth.login.config=/j.conf -Da=b", Some("/j.conf")),
-            ("\"-Djava.security.auth.login.config==file:/j.conf\"", Some("/j.conf")),
-            ("-Djava.security.auth.login.config=", None),
-            ("-Xmx1g", None),
-        ] {
-            assert_eq!(path(options), expected, "{options}");
+    fn all_modules_of_a_mechanism_count() {
+        let file = "KafkaServer { a.PlainLoginModule required user_a=x; a.PlainLoginModule required user_b=y; };";
+        let got =
+            found(file, &[("listeners", "A://:1"), ("inter.broker.listener.name", "A")]).unwrap();
+        assert_eq!(
+            got[0].1,
+            "a.PlainLoginModule required user_a=x; a.PlainLoginModule required user_b=y;"
+        );
+    }
+
+    #[test]
+    fn a_reference_never_becomes_the_password() {
+        for value in [r#""${word}""#, r"'\${word}'"] {
+            let error =
+                sections(&format!("\nA {{ a required p = {value}; }};"), &java()).err().unwrap();
+            assert!(error.starts_with("line 2 refers to a system property"), "{error}");
         }
+    }
+
+    fn java() -> SystemProperties {
+        SystemProperties::default()
     }
 }

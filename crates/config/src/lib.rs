@@ -18,6 +18,7 @@
 
 mod address;
 mod broker;
+mod client;
 mod defaults;
 mod describe;
 mod dynamic;
@@ -27,6 +28,7 @@ mod error;
 mod explain;
 mod former;
 mod jaas_file;
+mod java_options;
 mod key;
 mod load;
 pub mod properties;
@@ -51,6 +53,7 @@ pub use broker::{
     ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig, TopicPolicy,
     TransactionConfig, effective_topic_texts,
 };
+pub use client::complete_client_settings;
 pub use describe::{Described, Provided, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
 pub use env::key_of as key_of_variable;

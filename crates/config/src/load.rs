@@ -11,6 +11,7 @@ use crate::{
     env,
     error::ConfigError,
     former, jaas_file,
+    java_options::SystemProperties,
     key::{Kind, Status},
     properties,
     protection::{self, AUTHORIZER_KEYS},
@@ -162,7 +163,15 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loading.commented();
     loading.loopback();
     let texts = loading.settings.texts();
-    match BrokerConfig::read(&texts) {
+    let config = BrokerConfig::read(&texts);
+    let has_tls =
+        |it: &BrokerConfig| it.security.listeners.values().any(|it| it.protocol.has_tls());
+    if config.as_ref().is_ok_and(has_tls)
+        && let Err(text) = system_properties(input, lookup).reject_revocation_checks()
+    {
+        loading.problem(ConfigError::rule(text));
+    }
+    match config {
         Ok(config) if loading.problems.is_empty() => {
             loading.doubts(&config);
             let Loading { settings, notices, .. } = loading;
@@ -175,6 +184,11 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
             Err(Rejected { problems: loading.problems, notices: loading.notices })
         }
     }
+}
+
+fn system_properties(input: &Input, lookup: &dyn Lookup) -> SystemProperties {
+    let options = input.env.iter().find(|(variable, _)| variable == "KAFKA_OPTS");
+    SystemProperties::read(options.map_or("", |(_, options)| options), lookup)
 }
 
 /// The settings with their origins, even if the configuration is invalid.
@@ -279,9 +293,9 @@ impl Loading {
 
     /// Takes over the login modules of a file that Java's options name.
     fn login_modules(&mut self, input: &Input, lookup: &dyn Lookup) {
-        let options = input.env.iter().find(|(variable, _)| variable == "KAFKA_OPTS");
-        let Some(path) = options.and_then(|(_, options)| jaas_file::path(options)) else { return };
-        match jaas_file::settings(path, lookup, &self.settings.texts()) {
+        let java = system_properties(input, lookup);
+        let Some(path) = java.jaas_file() else { return };
+        match jaas_file::settings(path, &java, lookup, &self.settings.texts()) {
             Ok(found) => {
                 for (key, text, line) in found {
                     self.settings.set(&key, &text, Origin::File { path: path.into(), line });
@@ -318,7 +332,7 @@ impl Loading {
             }
             let base = table::listener_base(name).unwrap_or(name);
             match table::broker_keys().find(|key| key.name == base) {
-                // What has no effect without TLS or SASL is named in one notice for all.
+                // Their effect depends on the listeners, which `doubts` knows.
                 Some(key) if key.is_of_secure_listeners() => {}
                 Some(key) => self.inert(name, &setting.origin, key.status),
                 None if is_private(name) => {}
@@ -424,6 +438,13 @@ impl Loading {
                 idle.join(", ")
             );
             self.notices.push(Notice::Doubtful(text));
+        }
+        let texts = self.settings.texts();
+        for (name, setting) in self.settings.iter() {
+            if let Some(reason) = protection::why_inert(name, &texts, &config.security) {
+                let (name, origin) = (name.to_owned(), setting.origin.clone());
+                self.notices.push(Notice::Inert { name, origin, reason });
+            }
         }
         let selector =
             self.settings.get("replica.selector.class").map(|setting| setting.text.as_str());

@@ -4,8 +4,10 @@
 //! affect TLS, SASL or an authorizer are accepted if none of these is used.
 
 use crate::{
+    address::SecurityProtocol,
     broker::SecurityConfig,
     key::{Key, Status},
+    settings::Texts,
     table,
     value::Value,
 };
@@ -30,7 +32,50 @@ pub(crate) fn is_idle(name: &str, text: &str, config: &SecurityConfig) -> bool {
     key.is_some_and(|key| key.is_of_secure_listeners() && says_something(key, text))
 }
 
-/// Whether the value is empty or the default.
+/// Why a security setting has no effect, on a node that has listeners with TLS or SASL.
+pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> Option<String> {
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
+    if config.listeners.is_empty()
+        || !key.is_of_secure_listeners()
+        || key.parse(texts.get(name)?).ok()? == key.default_value()
+    {
+        return None;
+    }
+    if let Status::Meaningless(reason) = key.status {
+        return Some(reason.to_owned());
+    }
+    if key.name != name && NODE_WIDE.contains(&key.name) {
+        return Some(format!("{} applies to the whole node, and takes no prefix", key.name));
+    }
+    let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
+        "ssl" => ("TLS", SecurityProtocol::has_tls),
+        "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
+        _ => return None,
+    };
+    let users = config.listeners.iter().filter(|(_, listener)| uses(listener.protocol));
+    let users = Vec::from_iter(users.map(|(name, listener)| (name.to_lowercase(), listener)));
+    if let Some((prefix, _)) = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
+    {
+        return users.iter().all(|(listener, _)| listener != prefix).then(|| {
+            format!("no listener of this node with {layer} has the prefix {prefix}, which must be its name in lower case")
+        });
+    }
+    let own_key = |listener: &str| format!("listener.name.{listener}.{name}");
+    let exempt = users.iter().find(|(listener, security)| {
+        name == "ssl.client.auth"
+            && security.protocol.has_sasl()
+            && !texts.contains_key(&own_key(listener))
+    });
+    match exempt {
+        Some((listener, _)) => Some(format!(
+            "on SASL_SSL listeners, as in Kafka (KIP-684); clients need a certificate there only with {}",
+            own_key(listener)
+        )),
+        None => users.is_empty().then(|| format!("no listener of this node uses {layer}")),
+    }
+}
+
+/// Whether the value is neither empty nor the default.
 fn says_something(key: &Key, text: &str) -> bool {
     let Ok(value) = key.parse(text) else { return false };
     let is_empty = value == Value::Null || text.trim().is_empty();
@@ -72,6 +117,12 @@ pub(crate) fn kafkas_own(class: &str) -> Option<&str> {
 /// SASL mechanisms that listeners may offer, and with which a node logs in elsewhere.
 pub(crate) const MECHANISMS: &[&str] =
     &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"];
+
+const NODE_WIDE: &[&str] = &[
+    "delegation.token.secret.key",
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+];
 
 /// Keys of Kafka's own authorizer, which reads them from the same file.
 pub(crate) const AUTHORIZER_KEYS: &[&str] = &["super.users", "allow.everyone.if.no.acl.found"];

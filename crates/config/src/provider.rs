@@ -62,10 +62,16 @@ impl Providers {
     /// Reads `config.providers` and the keys that belong to it.
     pub(crate) fn read(texts: &Texts) -> Result<Self, ConfigError> {
         let plain = |kind| Provider { kind, allowed: Vec::new(), variables: None };
-        let mut by_name = BTreeMap::from([
-            ("env".to_owned(), plain(Kind::Env)),
-            ("file".to_owned(), plain(Kind::File)),
-        ]);
+        let mut all = Self::declared(texts)?;
+        for (name, kind) in [("env", Kind::Env), ("file", Kind::File)] {
+            all.by_name.entry(name.to_owned()).or_insert_with(|| plain(kind));
+        }
+        Ok(all)
+    }
+
+    /// As [`Self::read`], without the providers that need no declaration.
+    pub(crate) fn declared(texts: &Texts) -> Result<Self, ConfigError> {
+        let mut by_name = BTreeMap::new();
         let declared = texts.get("config.providers").map_or("", String::as_str);
         for name in split_list(declared) {
             let kind = kind_of(&name, texts)?;
@@ -73,6 +79,16 @@ impl Providers {
             by_name.insert(name, provider);
         }
         Ok(Self { by_name })
+    }
+
+    /// The first usual name of a provider that a text refers to, and that is not among these. Other names are not
+    /// returned, because they may be a part of a password.
+    pub(crate) fn undeclared(&self, text: &str) -> Option<&'static str> {
+        let is_used = |name: &&str| text.contains(&format!("${{{name}:"));
+        ["env", "file", "dir"]
+            .into_iter()
+            .filter(is_used)
+            .find(|it| !self.by_name.contains_key(*it))
     }
 
     /// The text with its references replaced, or `None` when there is nothing to replace.

@@ -293,7 +293,9 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
         });
     }
     let protected = &config.security.listeners;
-    for (name, listener) in protected {
+    // What other nodes offer on their listeners is in their own files.
+    let own = config.listeners.all.iter().filter_map(|own| protected.get_key_value(&own.name));
+    for (name, listener) in own {
         let offers_some = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();
         r.require(offers_some, || {
             format!("listener {name} offers no SASL mechanism (sasl.enabled.mechanisms)")
@@ -306,7 +308,7 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
         for mechanism in offered {
             r.require(protection::MECHANISMS.contains(&mechanism.as_str()), || {
                 format!(
-                    "listener {name} offers {mechanism}, which is not supported yet; refusing to start without it \
+                    "listener {name} offers {mechanism}, which Ottla does not have; refusing to start without it \
                      (sasl.enabled.mechanisms can have {})",
                     protection::MECHANISMS.join(", ")
                 )
@@ -324,7 +326,7 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
     for (name, text) in r.texts() {
         if let Some(feature) = protection::missing(name, text, !protected.is_empty()) {
             r.require(false, || {
-                format!("{name} needs {feature}, which is not supported yet; refusing to start without it")
+                format!("{name} needs {feature}, which Ottla does not have; refusing to start without it")
             });
         }
     }

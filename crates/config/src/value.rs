@@ -30,19 +30,19 @@ pub enum Value {
     Secret(Secret),
 }
 
-/// Text that is never shown: its `Debug` and `Display` say `[hidden]`.
+/// Text that is never shown: its `Debug` and `Display` say `[hidden]`. Its memory is cleared when it is dropped.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct Secret(ottla_types::Secret);
 
 impl Secret {
     /// Wraps a secret text.
     pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        Self(ottla_types::Secret::from(text))
     }
 
     /// The secret text.
     pub fn reveal(&self) -> &str {
-        &self.0
+        self.0.expose()
     }
 }
 

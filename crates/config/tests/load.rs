@@ -379,8 +379,8 @@ fn unknown_and_former_keys() {
 fn a_protection_that_does_not_exist_refuses_the_start() {
     for (line, what) in [
         ("authorizer.clas.name=com.acme.Authorizer", "did you mean authorizer.class.name?"),
-        ("principal.builder.class=com.acme.Builder", "authentication"),
-        ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "authentication"),
+        ("principal.builder.class=com.acme.Builder", "Java classes"),
+        ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
         ("create.topic.policy.class.name=com.acme.Policy", "policy plug-ins"),
         ("authorizer.class.name=com.acme.Authorizer", "Java class"),
         ("remote.log.storage.system.enable=true", "tiered storage"),
@@ -396,14 +396,11 @@ fn a_protection_that_does_not_exist_refuses_the_start() {
     let got = check(&secured);
     assert!(got.contains("listener SASL_SSL offers GSSAPI, as it does without"), "{got}");
     let own = check(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
-    assert!(own.contains("listener SASL_SSL offers MINE, which is not supported yet"), "{own}");
+    assert!(own.contains("listener SASL_SSL offers MINE, which Ottla does not have"), "{own}");
     let offered = format!("{secured}sasl.enabled.mechanisms=PLAIN\n");
     assert!(!check(&offered).contains('!'), "{}", check(&offered));
     let java = check(&format!("{offered}ssl.engine.factory.class=com.acme.Engine\n"));
-    assert!(
-        java.contains("ssl.engine.factory.class needs TLS, which is not supported yet"),
-        "{java}"
-    );
+    assert!(java.contains("ssl.engine.factory.class needs a loader for Java classes"), "{java}");
 }
 
 #[test]

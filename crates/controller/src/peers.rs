@@ -183,7 +183,7 @@ impl Contact {
 
 async fn connect(node: &NodeContext, address: &HostPort) -> Result<Outbound, ClientError> {
     let mut options = ConnectionOptions::default();
-    node.outgoing.controllers.apply(&mut options);
+    node.outgoing.load().controllers.apply(&mut options);
     options.outbound.connect_timeout = PATIENCE;
     options.outbound.unacknowledged_max = Some(PATIENCE);
     if options.login.is_none() {

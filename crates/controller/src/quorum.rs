@@ -37,7 +37,7 @@ mod observer;
 mod voters;
 
 pub use disk::{
-    MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention,
+    MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention, WAL_FILE,
     read_snapshot_part,
 };
 pub(crate) use handle::Command;

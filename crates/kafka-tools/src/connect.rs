@@ -63,6 +63,19 @@ impl Properties {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
+    /// All settings, with references resolved and with the login module of a JAAS file.
+    fn completed(&self) -> ToolResult<Self> {
+        let texts = ottla_config::complete_client_settings(
+            self.0.iter().cloned().collect(),
+            &ottla_console::SystemLookup,
+        );
+        let texts = texts.map_err(|error| EarlyExit::Exception {
+            class: CONFIG_EXCEPTION.to_owned(),
+            message: error.to_string(),
+        })?;
+        Ok(Self(texts.into_iter().collect()))
+    }
+
     /// Whether one is `true`, as Java reads it.
     pub(crate) fn is_true(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
@@ -84,7 +97,7 @@ impl Properties {
 
 /// A client for these brokers.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
-    options(bootstrap, properties, id).map(connected)
+    options(bootstrap, &properties.completed()?, id).map(connected)
 }
 
 /// As [`client`], with the options of its producers and consumers.
@@ -92,6 +105,7 @@ pub(crate) fn client_and_settings(
     properties: &Properties,
     id: &str,
 ) -> ToolResult<(Client, Settings)> {
+    let properties = &properties.completed()?;
     let options = options(properties.get("bootstrap.servers").unwrap_or_default(), properties, id)?;
     let keys = properties.entries().map(|(key, value)| (key.to_owned(), value.to_owned()));
     let settings = Settings::new(options, &keys.collect()).map_err(|error| {
@@ -150,7 +164,7 @@ pub(crate) fn admin_of(
     properties: &Properties,
     id: &str,
 ) -> ToolResult<Admin> {
-    let options = options(bootstrap, properties, id).map_err(|exit| match exit {
+    let options = options(bootstrap, &properties.completed()?, id).map_err(|exit| match exit {
         EarlyExit::Exception { class, .. } if class == CONFIG_EXCEPTION => EarlyExit::Exception {
             class: "org.apache.kafka.common.KafkaException".to_owned(),
             message: "Failed to create new KafkaAdminClient".to_owned(),

@@ -49,7 +49,7 @@ impl BrokerLink {
             |endpoint| HostPort::new(endpoint.host, endpoint.port),
         );
         let patience = Patience { connect: config.network.setup_timeout, answer: request_timeout };
-        self.link.connect(&address, patience, &node.outgoing.brokers).await
+        self.link.connect(&address, patience, &node.outgoing.load_full().brokers).await
     }
 }
 

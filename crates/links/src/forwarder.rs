@@ -99,8 +99,9 @@ impl Forwarder {
         let network = node.config.load().network.clone();
         let patience =
             Patience { connect: network.setup_timeout, answer: network.controller_timeout };
+        let outgoing = node.outgoing.load_full();
         let opened = tokio::select! {
-            opened = link.connect(&address, patience, &node.outgoing.controllers) => opened,
+            opened = link.connect(&address, patience, &outgoing.controllers) => opened,
             () = controllers.wait_for_another(leader) => return Err(ForwardError::NoController),
         };
         let connection = opened.inspect_err(|_| controllers.forget_address(leader))?;

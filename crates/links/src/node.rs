@@ -46,7 +46,7 @@ pub struct NodeContext {
     /// The same, typed.
     pub config: ArcSwap<BrokerConfig>,
     /// How connections to other nodes are protected.
-    pub outgoing: Outgoing,
+    pub outgoing: ArcSwap<Outgoing>,
     /// Newest metadata that is effective here.
     pub image: ArcSwap<ClusterImage>,
     /// Offset up to which metadata is effective here.
@@ -72,7 +72,7 @@ impl NodeContext {
             identity,
             layers: ArcSwap::from_pointee(layers),
             config: ArcSwap::from_pointee(config),
-            outgoing,
+            outgoing: ArcSwap::from_pointee(outgoing),
             image: ArcSwap::from_pointee(ClusterImage::new()),
             published: watch::channel(Offset::ZERO).0,
             fatal: watch::channel(None).0,

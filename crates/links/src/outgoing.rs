@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_client::{Login, LoginError, Security};
-use ottla_config::{ClientAuth, ListenerSecurity, SecurityConfig, TlsConfig};
+use ottla_config::{BrokerConfig, ClientAuth, ListenerSecurity, TlsConfig};
 use ottla_tls::{ClientTls, TlsError, TlsSettings};
 use ottla_types::Secret;
 
@@ -47,24 +47,21 @@ impl Outgoing {
     ///
     /// # Errors
     /// A store or a login cannot be used.
-    pub fn new(
-        config: &SecurityConfig,
-        inter_broker: &str,
-        controllers: Option<&str>,
-    ) -> Result<Self, ProtectionError> {
-        let to = |listener: &str, mechanism: &str| {
-            let Some(security) = config.listeners.get(listener) else {
+    pub fn of_node(config: &BrokerConfig) -> Result<Self, ProtectionError> {
+        let inter_broker = config.roles.broker.then_some(&config.listeners.inter_broker);
+        let (controllers, config) = (config.listeners.controller_names.first(), &config.security);
+        let to = |listener: Option<&String>, mechanism: &str| {
+            let Some((listener, security)) =
+                listener.and_then(|it| config.listeners.get_key_value(it))
+            else {
                 return Ok(Security::default());
             };
             protection(security, mechanism)
-                .map_err(|reason| ProtectionError { listener: listener.to_owned(), reason })
+                .map_err(|reason| ProtectionError { listener: listener.clone(), reason })
         };
         Ok(Self {
             brokers: to(inter_broker, &config.inter_broker_mechanism)?,
-            controllers: match controllers {
-                Some(listener) => to(listener, &config.controller_mechanism)?,
-                None => Security::default(),
-            },
+            controllers: to(controllers, &config.controller_mechanism)?,
         })
     }
 }

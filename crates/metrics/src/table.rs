@@ -86,6 +86,14 @@ areas! {
             "Connections closed so far.";
         CONNECTIONS_EXPIRED = gauge("kafka.server", "socket-server-metrics", "expired-connections-killed-count").tags(label::Listener::NAMES).attribute().shape(Shape::Counter),
             "Idle connections closed so far.";
+        SUCCESSFUL_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-authentication-total").tags(label::Listener::NAMES).attribute().rate("successful-authentication-rate").shape(Shape::Counter),
+            "Connections that have authenticated so far; as in Kafka, all count on a PLAINTEXT listener.";
+        FAILED_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-authentication-total").tags(label::Listener::NAMES).attribute().rate("failed-authentication-rate").shape(Shape::Counter),
+            "Connections whose SASL authentication or TLS handshake has failed so far.";
+        SUCCESSFUL_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("successful-reauthentication-rate").shape(Shape::Counter),
+            "Re-authentications that have succeeded so far.";
+        FAILED_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("failed-reauthentication-rate").shape(Shape::Counter),
+            "Re-authentications that have failed so far.";
         REQUESTS_RECEIVED = gauge("kafka.server", "socket-server-metrics", "request-total").tags(label::Listener::NAMES).attribute().rate("request-rate").shape(Shape::Counter),
             "Requests received over all connections.";
         BYTES_RECEIVED = gauge("kafka.server", "socket-server-metrics", "incoming-byte-total").tags(label::Listener::NAMES).attribute().rate("incoming-byte-rate").shape(Shape::Counter),

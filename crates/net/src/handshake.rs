@@ -10,9 +10,11 @@ use tokio::net::TcpStream;
 
 use crate::transport::Socket;
 
-/// The most that a peer may send before its handshake is done. rustls keeps it, in a buffer that then has at most 16 KiB.
+/// The most that a client may send before its handshake is done. rustls keeps it, in a buffer that then has at most 16 KiB.
 /// Chains of client certificates are the longest part; most have less than half of it.
-const RECEIVED_MAX: usize = 12 << 10;
+const FROM_CLIENT_MAX: usize = 12 << 10;
+/// The same for a server, which also names the certificate authorities that it trusts, in up to 64 KiB.
+const FROM_SERVER_MAX: usize = 128 << 10;
 /// A ClientHello fits, also with a post-quantum key.
 const HELLO_LEN: usize = 4 << 10;
 
@@ -118,7 +120,8 @@ async fn exchange(
     stream: &TcpStream,
     session: &mut rustls::Connection,
 ) -> Result<(), HandshakeError> {
-    let mut received = 0;
+    let is_server = matches!(session, rustls::Connection::Server(_));
+    let (mut received, most) = (0, if is_server { FROM_CLIENT_MAX } else { FROM_SERVER_MAX });
     loop {
         while session.wants_write() {
             stream.writable().await?;
@@ -138,8 +141,8 @@ async fn exchange(
             let _ = session.write_tls(&mut Socket(stream));
             return Err(HandshakeError::Refused(explain(&error)));
         }
-        if session.is_handshaking() && received > RECEIVED_MAX {
-            let reason = format!("the handshake is longer than {RECEIVED_MAX} bytes");
+        if session.is_handshaking() && received > most {
+            let reason = format!("the handshake is longer than {most} bytes");
             return Err(HandshakeError::Refused(reason));
         }
     }

@@ -453,7 +453,7 @@ impl<S: Service> Acceptor<S> {
 }
 
 /// The server's side of a handshake; `None` if it fails or the server stops.
-async fn secure<S>(
+async fn secure<S: Service>(
     shared: &Shared<S>,
     context: &mut ConnectionContext,
     stream: TcpStream,
@@ -473,6 +473,7 @@ async fn secure<S>(
         }
         Err(HandshakeError::Refused(reason)) => {
             NetStats::add(&shared.stats.failed_handshakes, 1);
+            shared.service.handshake_failed(listener);
             tracing::info!(%listener, %peer, %reason, "TLS handshake failed");
             None
         }

@@ -72,6 +72,11 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(async {})
     }
 
+    /// A client's TLS handshake was rejected by one side, or took too long.
+    fn handshake_failed(&self, listener: &str) {
+        let _ = listener;
+    }
+
     /// The connection has ended; requests that still waited were dropped before.
     fn closed(&self, session: Self::Session, connection: &Arc<ConnectionContext>) {
         let _ = (session, connection);

@@ -131,7 +131,7 @@ fn given_up(reason: &str) -> Failure {
 /// Starts a node. After a signal during the start, the node is started completely and then stops cleanly. A second
 /// signal ends the start at once, and there is no node.
 async fn start(
-    options: StartOptions,
+    mut options: StartOptions,
     ports: Ports,
     stop: &mut Stop,
 ) -> Result<Option<Node>, Failure> {
@@ -143,6 +143,7 @@ async fn start(
         Ok(_) => {}
         Err(error) => tracing::warn!(%error, "the limit on open files cannot be raised"),
     }
+    options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
     // A separate task, because the recovery of the logs does not yield.
     let mut starting = tokio::spawn(Node::start(options));
     let started = tokio::select! {

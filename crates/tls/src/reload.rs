@@ -118,20 +118,47 @@ impl<C> Reloadable<C> {
     pub fn replace(&self, settings: TlsSettings, now: WallTime) -> Result<bool, TlsError> {
         let stores = Stores::load(&settings)?;
         let mut loaded = self.loaded.lock();
-        let same = loaded.0 == settings
+        let Some(configs) = self.prepare(&loaded, &settings, &stores, now)? else {
+            return Ok(false);
+        };
+        self.configs.store(Arc::new(configs));
+        *loaded = (settings, stores);
+        Ok(true)
+    }
+
+    /// What [`Self::replace`] would return; nothing is changed.
+    ///
+    /// # Errors
+    /// As [`Self::replace`].
+    pub fn check_replacement(
+        &self,
+        settings: &TlsSettings,
+        now: WallTime,
+    ) -> Result<bool, TlsError> {
+        let stores = Stores::load(settings)?;
+        Ok(self.prepare(&self.loaded.lock(), settings, &stores, now)?.is_some())
+    }
+
+    /// The new configurations; `None` if nothing has changed.
+    fn prepare(
+        &self,
+        loaded: &(TlsSettings, Stores),
+        settings: &TlsSettings,
+        stores: &Stores,
+        now: WallTime,
+    ) -> Result<Option<Configs<C>>, TlsError> {
+        let same = loaded.0 == *settings
             && loaded.1.trusted == stores.trusted
             && loaded.1.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);
         if same {
-            return Ok(false);
+            return Ok(None);
         }
-        compatible(&settings, &loaded.1, &stores)?;
+        compatible(settings, &loaded.1, stores)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
-        self.configs.store(Arc::new((self.build)(&settings, &stores)?));
-        *loaded = (settings, stores);
-        Ok(true)
+        (self.build)(settings, stores).map(Some)
     }
 }
 

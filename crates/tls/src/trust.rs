@@ -23,8 +23,8 @@ use rustls::{
 use crate::certificate::{Certificate, PublicKey};
 use crate::name;
 
-/// Names of trusted issuers that a client is told of, in bytes; TLS has room for 65,535.
-const HINTS_MAX: usize = 60_000;
+/// Names of trusted issuers that a client is told of, in bytes; Java rejects handshake messages above 32 KiB.
+const HINTS_MAX: usize = 30_000;
 
 /// The certificates that are trusted.
 #[derive(Debug)]

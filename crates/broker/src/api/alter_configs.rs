@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
 use ottla_config::{Target, is_list, table};
-use ottla_links::{Forwarder, NodeContext};
+use ottla_links::Forwarder;
 use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_partitions::Refusal;
 use ottla_protocol::{
@@ -21,7 +22,8 @@ use ottla_types::ErrorCode;
 
 use super::broker_loggers;
 use super::forward::forward;
-use crate::log_levels::LogLevels;
+use crate::node::{apply_security, is_security_config, validate_security};
+use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
 const SET: i8 = 0;
@@ -162,22 +164,31 @@ impl AlterRequest for AlterConfigsRequest {
 
 /// Handles either request.
 pub(crate) fn handle<Q: AlterRequest>(
-    (node, log_levels, forwarder): (&Arc<NodeContext>, Option<&Arc<dyn LogLevels>>, &Forwarder),
+    parts: &Arc<Parts>,
     ctx: &RequestContext,
     request: Q,
 ) -> Reply<Q::Response> {
     let asked = request.resources();
-    let told = preprocess(node, log_levels, ctx, &asked, Q::GROUND, request.validate_only());
+    let told = preprocess(parts, ctx, &asked, Q::GROUND, request.validate_only());
     let names: Vec<Named> = asked.iter().map(|one| (one.kind, Str::from(one.name))).collect();
     let mut rest = request.clone();
     let mut verdicts = told.iter();
     rest.retain(|| verdicts.next().is_some_and(Option::is_none));
     let all_told = told.iter().all(Option::is_some);
+    let is_secure = |(one, told): (_, &OwnVerdict)| told.is_none() && changes_security(one);
+    let renews = !request.validate_only() && asked.iter().zip(&told).any(is_secure);
+    let renewed = renews.then(|| parts.clone());
     let assemble = move |decided: Option<Q::Response>| {
+        // As in Kafka, setting the same path again reads the file again, although the metadata does not change.
+        renewed.iter().for_each(|parts| apply_security(parts));
         let decided = decided.map(Q::verdicts).unwrap_or_default();
         Q::response(verdicts_on(names, told, decided))
     };
-    if all_told { Reply::Now(assemble(None)) } else { pass_on(forwarder, ctx, &rest, assemble) }
+    if all_told {
+        Reply::Now(assemble(None))
+    } else {
+        pass_on(&parts.forwarder, ctx, &rest, assemble)
+    }
 }
 
 /// Joins this broker's verdicts and the controller's, in the order of the request.
@@ -227,8 +238,7 @@ pub(crate) enum Ground {
 }
 
 fn preprocess(
-    node: &NodeContext,
-    log_levels: Option<&Arc<dyn LogLevels>>,
+    parts: &Parts,
     ctx: &RequestContext,
     asked: &[AlteredResource<'_>],
     ground: Ground,
@@ -250,10 +260,18 @@ fn preprocess(
                     let right = ctx.check_cluster();
                     right.map_err(|code| Refusal::with_text(code, code.message()))?;
                     let (name, changes) = (resource.name, &resource.changes);
-                    broker_loggers::alter(node, log_levels, name, changes, validate_only)
-                        .map(|()| true)
+                    broker_loggers::alter(
+                        &parts.node,
+                        parts.log_levels.as_ref(),
+                        name,
+                        changes,
+                        validate_only,
+                    )
+                    .map(|()| true)
                 }
-                Some(ConfigKind::Broker) => check_broker(node, resource, ground).map(|()| false),
+                Some(ConfigKind::Broker) => {
+                    check_broker(parts, ctx, resource, ground).map(|()| false)
+                }
                 Some(ConfigKind::Topic | ConfigKind::ClientMetrics | ConfigKind::Group) => {
                     Ok(false)
                 }
@@ -285,10 +303,12 @@ fn check_changes(changes: &[Change<'_>]) -> Result<(), Refusal> {
 
 /// Checks that a broker could run with its configs after the change.
 fn check_broker(
-    node: &NodeContext,
+    parts: &Parts,
+    ctx: &RequestContext,
     asked: &AlteredResource<'_>,
     ground: Ground,
 ) -> Result<(), Refusal> {
+    let node = &parts.node;
     let target = if asked.name.is_empty() { Target::ClusterDefault } else { Target::Broker };
     if target == Target::Broker {
         broker_loggers::check_id(asked.name, node, "Node")?;
@@ -316,8 +336,27 @@ fn check_broker(
             other => return Err(invalid(format!("Unknown operations type {other}"))),
         }
     }
-    let checked = node.layers.load().validate_change(target, &configs);
-    checked.map_err(|error| invalid(error.to_string()))
+    let layers = node.layers.load();
+    layers.validate_change(target, &configs).map_err(|error| invalid(error.to_string()))?;
+    let changed = layers.with_target(target, &configs);
+    // AlterConfigs also removes the configs that it does not name.
+    let removes = |name: &String| {
+        is_security_config(name) && layers.texts().get(name) != changed.texts().get(name)
+    };
+    if !changes_security(asked) && !layers.texts().keys().any(removes) {
+        return Ok(());
+    }
+    // The errors show which files exist here, so this cannot wait for the controller's authorization.
+    if !ctx.rights.allow_cluster(Operation::AlterConfigs) {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        return Err(Refusal::with_text(code, code.message()));
+    }
+    validate_security(parts, &changed).map_err(invalid)
+}
+
+fn changes_security(asked: &AlteredResource<'_>) -> bool {
+    asked.kind == ConfigKind::Broker.code()
+        && asked.changes.iter().any(|change| is_security_config(change.name))
 }
 
 fn changed_list(

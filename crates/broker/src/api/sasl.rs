@@ -18,7 +18,7 @@ use ottla_protocol::sasl_handshake_response::SaslHandshakeResponse;
 use ottla_telemetry::Sender;
 use ottla_types::ErrorCode;
 
-use crate::authentication::{Access, Exchange, Identity, Mechanism, Proved, Step};
+use crate::authentication::{Access, Exchange, Identity, Mechanism, Outcome, Proved, Step};
 use crate::dispatch::{self, ClientSession};
 use crate::parts::Parts;
 use crate::request::RequestContext;
@@ -52,6 +52,7 @@ pub(crate) fn handshake(
     };
     let answer = dispatch::answer(&ctx, response, timer);
     let Some(mechanism) = found else {
+        Outcome::Failed.count(&parts.node.metrics, &ctx.listener);
         let reason = format!("the client asks for the SASL mechanism {:?}", &*request.mechanism);
         return Handled::Now(with_end(answer, reason));
     };
@@ -200,10 +201,29 @@ fn advance(
     message: &[u8],
 ) -> Result<(Vec<u8>, Option<Duration>), Refusal> {
     let mut access = session.access.lock();
+    let is_again = matches!(*access, Access::Exchanging { before: Some(_), .. });
+    let stepped = step(parts, &mut access, connection, message);
+    let outcome = match (&*access, is_again) {
+        (Access::Exchanging { .. }, _) => return stepped,
+        (Access::Granted { .. }, false) => Outcome::Succeeded,
+        (Access::Granted { .. }, true) => Outcome::Reauthenticated,
+        (_, false) => Outcome::Failed,
+        (_, true) => Outcome::ReauthenticationFailed,
+    };
+    outcome.count(&parts.node.metrics, &connection.listener);
+    stepped
+}
+
+fn step(
+    parts: &Parts,
+    access: &mut Access,
+    connection: &ConnectionContext,
+    message: &[u8],
+) -> Result<(Vec<u8>, Option<Duration>), Refusal> {
     // Stays so if the client fails: it gets one attempt for each connection, however many it has sent already.
     let refused = Access::Refused("the client was refused before".to_owned());
     let Access::Exchanging { exchange, mechanism, framed, before } =
-        std::mem::replace(&mut *access, refused)
+        std::mem::replace(access, refused)
     else {
         let text = "SaslAuthenticate request received without a preceding SaslHandshake request";
         return Err(Refusal { code: ErrorCode::IllegalSaslState, ..Refusal::new(text, text) });
@@ -217,10 +237,13 @@ fn advance(
     }
     let authentication = &parts.authentication;
     let login = authentication.sasl(&connection.listener);
+    let Some(login) = login.filter(|login| login.mechanism(mechanism.name()).is_some()) else {
+        let text = format!("SASL mechanism {} is no longer enabled", mechanism.name());
+        return Err(Refusal::new(text.clone(), &text));
+    };
     let (image, nonce) = (parts.node.image.load(), ottla_sys::random_bytes());
     let now = parts.node.clock.both();
-    let known =
-        authentication.known(login.map(|login| (login, mechanism)), &image, nonce, now.wall);
+    let known = authentication.known((&login, mechanism), &image, nonce, now.wall);
     let user = exchange.claimed_user(message);
     let step = exchange.step(message, &known);
     let (proved, answer) = match step {
@@ -244,7 +267,7 @@ fn advance(
         );
         return Err(Refusal::new(text.clone(), &text));
     }
-    let lifetime = login.and_then(|login| login.lifetime(mechanism, expires, now.wall));
+    let lifetime = login.lifetime(mechanism, expires, now.wall);
     let host = ottla_auth::host_name(connection.peer.ip());
     let identity = Arc::new(Identity { principal, by_token, host });
     let until = lifetime.map(|time| now.mono.after(time));

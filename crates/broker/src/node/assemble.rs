@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use ottla_config::Lookup;
 use ottla_controller::controller_registration;
 use ottla_controller::lifecycle::{self, Lifecycle};
 use ottla_controller::publisher::Publisher;
@@ -47,6 +48,7 @@ pub(super) struct Pieces<'a> {
     pub(super) metadata: OpenedMetadata,
     pub(super) publisher: &'a Publisher,
     pub(super) log_levels: Option<Arc<dyn LogLevels>>,
+    pub(super) lookup: Arc<dyn Lookup + Send + Sync>,
     pub(super) authentication: Authentication,
     pub(super) authorization: Authorization,
     pub(super) certificates: Certificates,
@@ -61,6 +63,7 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
         metadata,
         publisher,
         log_levels,
+        lookup,
         authentication,
         authorization,
         certificates,
@@ -104,6 +107,8 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
         quotas,
         connections,
         log_levels,
+        lookup,
+        reconfiguring: Mutex::new(()),
         stopping: AtomicBool::new(false),
         stop: tokio::sync::Notify::new(),
         node,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::BrokerConfig;
 use ottla_links::{ProtectionError, tls_settings};
 use ottla_metrics::{Registry, label, table};
-use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError};
+use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
 use tokio::task::JoinHandle;
 
@@ -36,7 +36,12 @@ pub(super) fn read(config: &BrokerConfig) -> Result<Certificates, ProtectionErro
     secured
         .chain(http.map(|tls| (HTTP, tls)))
         .map(|(name, tls)| {
-            let made = tls_settings(tls).and_then(ServerTls::server);
+            let warn = |settings: &TlsSettings| {
+                for suite in settings.ignored_cipher_suites() {
+                    tracing::warn!(listener = name, suite, "ssl.cipher.suites names an unknown or outdated suite; clients that have only this one cannot connect");
+                }
+            };
+            let made = tls_settings(tls).inspect(warn).and_then(ServerTls::server);
             let made = made.map_err(|error| ProtectionError {
                 listener: name.to_owned(),
                 reason: error.into(),
@@ -51,17 +56,7 @@ pub(super) fn of_http(certificates: &Certificates) -> Option<Arc<ServerTls>> {
     certificates.get(HTTP).cloned()
 }
 
-/// Applies changed settings of certificates. A listener keeps its old ones if the new ones cannot be used.
-pub(super) fn renew(parts: &Parts) {
-    let (config, now) = (parts.node.config.load(), parts.node.clock.wall());
-    for (listener, tls) in &parts.certificates {
-        let Some(security) = config.security.listeners.get(listener) else { continue };
-        let renewed = tls_settings(&security.tls).and_then(|settings| tls.replace(settings, now));
-        tell_of_renewal(listener, renewed);
-    }
-}
-
-fn tell_of_renewal(listener: &str, renewed: Result<bool, TlsError>) {
+pub(super) fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
     match renewed {
         Ok(true) => tracing::info!(%listener, "new certificates are in use"),
         Ok(false) => {}
@@ -86,7 +81,7 @@ fn seconds(time: WallTime) -> f64 {
 
 /// Looks regularly for changed files of certificates, which new connections use, and for certificates that end.
 pub(super) fn watch(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
-    let outgoing = &parts.node.outgoing;
+    let outgoing = parts.node.outgoing.load();
     let own = [&outgoing.brokers, &outgoing.controllers].map(|security| security.tls.is_some());
     if parts.certificates.is_empty() && !own.contains(&true) {
         return None;
@@ -107,13 +102,15 @@ pub(super) fn watch(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
 }
 
 fn look(parts: &Parts) {
+    let _one = parts.reconfiguring.lock();
     let now = parts.node.clock.wall();
     for (listener, tls) in &parts.certificates {
-        tell_of_renewal(listener, tls.reload(now));
+        log_renewal(listener, tls.reload(now));
     }
-    for security in [&parts.node.outgoing.brokers, &parts.node.outgoing.controllers] {
+    let outgoing = parts.node.outgoing.load_full();
+    for security in [&outgoing.brokers, &outgoing.controllers] {
         let renewed = security.tls.as_ref().map_or(Ok(false), |tls| tls.reload(now));
-        tell_of_renewal("of other nodes", renewed);
+        log_renewal("of other nodes", renewed);
     }
 }
 

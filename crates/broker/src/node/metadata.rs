@@ -21,8 +21,7 @@ use ottla_quorum::{
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::task::JoinHandle;
 
-use super::certificates;
-use super::{StartError, limit_connections};
+use super::{StartError, apply_security, limit_connections};
 use crate::config_rules::NodeRules;
 use crate::parts::Parts;
 use crate::storage::{self, StorageError};
@@ -53,6 +52,7 @@ pub(super) fn open_metadata(
     let root = Path::new(&config.dirs.metadata_log_dir);
     let directory = directories.iter().find(|directory| directory.log.path() == root);
     let directory = directory.expect("a node does not start without its metadata log directory");
+    crate::permissions::restrict_metadata_files(root);
     let id = directory.log.meta().and_then(|meta| meta.directory_id);
     let own = ReplicaKey::new(config.node_id, id.unwrap_or_default());
     let now = clock.both();
@@ -281,7 +281,7 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
             }
             node.layers.store(Arc::new(layers));
             if before.security != node.config.load().security {
-                certificates::renew(parts);
+                apply_security(parts);
             }
             if before.network != node.config.load().network {
                 limit_connections(parts);

@@ -22,16 +22,11 @@ pub(super) struct Protection {
 
 impl Protection {
     pub(super) fn read(config: &BrokerConfig) -> Result<Self, StartError> {
-        let (security, listeners) = (&config.security, &config.listeners);
-        let controllers = listeners.controller_names.first().map(String::as_str);
+        let security = &config.security;
         Ok(Self {
-            outgoing: Outgoing::new(security, &listeners.inter_broker, controllers)?,
-            authentication: Authentication::new(
-                security,
-                &listeners.all,
-                ottla_sys::random_bytes(),
-            )
-            .map_err(StartError::Security)?,
+            outgoing: Outgoing::of_node(config)?,
+            authentication: Authentication::new(config, ottla_sys::random_bytes())
+                .map_err(StartError::Security)?,
             authorization: Authorization::new(security.authorizer.as_ref())
                 .map_err(StartError::Security)?,
             certificates: certificates::read(config)?,
@@ -41,6 +36,8 @@ impl Protection {
 
 /// Looks for changed certificates, and for keys of identity providers, while the node runs.
 pub(super) fn keep_current(parts: &Arc<Parts>) -> impl Iterator<Item = JoinHandle<()>> {
-    let keys = parts.authentication.keep_keys(parts.node.clock);
-    certificates::watch(parts).into_iter().chain(keys)
+    let theirs = parts.clone();
+    let keys =
+        tokio::spawn(async move { theirs.authentication.keep_keys(theirs.node.clock).await });
+    certificates::watch(parts).into_iter().chain([keys])
 }

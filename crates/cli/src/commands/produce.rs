@@ -22,10 +22,11 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::args::{ConnectionArgs, key_value};
 use crate::connect::client;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, of_code};
 use crate::output::{Render, Text};
 use crate::suggest::{is_missing, with_topic};
 use crate::terminal::Terminal;
+use ottla_types::ErrorCode;
 
 /// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
@@ -257,7 +258,7 @@ impl Sending {
     /// The error if some records did not arrive: the first failed line, the reason, and how many records arrived.
     fn failure(&self, whole: bool, fed: Result<(), Failure>) -> Option<Failure> {
         let (line, mut failure) = match (&self.lost, fed) {
-            (Some((line, error)), _) => (*line, lost(error)),
+            (Some((line, error)), _) => (*line, lost(error, &self.done.topic)),
             (None, Err(failure)) => (self.line, failure),
             (None, Ok(())) if self.unacknowledged == 0 => return None,
             (None, Ok(())) => {
@@ -285,12 +286,19 @@ impl Sending {
     }
 }
 
-fn lost(error: &ClientError) -> Failure {
+fn lost(error: &ClientError, topic: &str) -> Failure {
     let exit = match is_missing(error.code()) {
         _ if error.is_connection() => Exit::Connection,
         true => Exit::NotFound,
+        false if error.code().map(of_code) == Some(Exit::Denied) => Exit::Denied,
         false => Exit::Failed,
     };
+    // A producer id is denied to a principal that may write to no topic at all.
+    if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
+        let hint = format!("`ottla acl grant USER write --topic {topic}` allows it.");
+        return Failure::new(exit, format!("not authorized to write to topic {topic}"))
+            .with_hint(hint);
+    }
     let mut failure = Failure::new(exit, error.to_string());
     failure.hint = error.hint();
     failure

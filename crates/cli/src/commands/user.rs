@@ -3,12 +3,12 @@
 use std::io::{BufRead as _, IsTerminal as _};
 
 use clap::{Args, Subcommand, ValueEnum};
-use ottla_client::{Admin, ScramAlteration, ScramMechanism};
+use ottla_client::{Admin, Login, ScramAlteration, ScramMechanism};
 use ottla_types::Secret;
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::{admin, options};
 use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
@@ -31,6 +31,9 @@ pub(crate) enum UserCommand {
         /// The user
         #[arg(value_name = "USER")]
         user: String,
+        /// Deletes the user that this command authenticates as without asking
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -110,7 +113,16 @@ pub(crate) async fn run(
             let known = mechanisms(&admin, &user).await?;
             set(&admin, &user, &known).await?;
         }
-        UserCommand::Delete { user } => {
+        UserCommand::Delete { user, yes } => {
+            let login = options(connection)?.connection.login;
+            if matches!(&login, Some(Login::Scram { user: own, .. }) if *own == user) {
+                let question = format!(
+                    "{user} is the user of this command, and will be locked out. Delete it?"
+                );
+                terminal
+                    .confirm(yes, &question)
+                    .map_err(|it| it.with_hint("Add --yes to confirm."))?;
+            }
             // A request may change one credential of a user.
             for (mechanism, _) in mechanisms(&admin, &user).await? {
                 let gone = [ScramAlteration::Delete(mechanism)];

@@ -333,7 +333,7 @@ impl BrokerConfig {
             node_id,
             roles,
             rack: r.text("broker.rack"),
-            security: SecurityConfig::read(r, &listeners),
+            security: SecurityConfig::read(r, &listeners, roles),
             listeners,
             quorum,
             dirs: DirConfig::read(r),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ottla_types::Secret;
 
-use super::Listeners;
+use super::{Listeners, Roles};
 use crate::{
     address::SecurityProtocol,
     protection::{UNSECURED_TOKENS, kafkas_own},
@@ -163,9 +163,11 @@ pub struct TokenConfig {
 }
 
 impl SecurityConfig {
-    pub(super) fn read(r: &Reader<'_>, listeners: &Listeners) -> Self {
+    pub(super) fn read(r: &Reader<'_>, listeners: &Listeners, roles: Roles) -> Self {
         let own = listeners.all.iter().map(|listener| &listener.name);
-        let others = listeners.controller_names.iter().chain([&listeners.inter_broker]);
+        // A controller never connects to a broker.
+        let inter_broker = roles.broker.then_some(&listeners.inter_broker);
+        let others = listeners.controller_names.iter().chain(inter_broker);
         let protected = own.chain(others).filter_map(|name| {
             let protocol = *listeners.protocols.get(name)?;
             let keys = Keys { r, listener: name.to_lowercase() };
@@ -253,7 +255,13 @@ impl Keys<'_> {
 
 impl ListenerSecurity {
     fn read(keys: &Keys<'_>, protocol: SecurityProtocol) -> Self {
-        Self { protocol, tls: TlsConfig::read(keys), sasl: SaslConfig::read(keys) }
+        let mut tls = TlsConfig::read(keys);
+        // KIP-684: the key without a prefix is for SSL listeners only.
+        let own = format!("listener.name.{}.ssl.client.auth", keys.listener);
+        if protocol.has_sasl() && !keys.r.texts().contains_key(&own) {
+            tls.client_auth = ClientAuth::None;
+        }
+        Self { protocol, tls, sasl: SaslConfig::read(keys) }
     }
 }
 
@@ -405,7 +413,7 @@ pub(super) fn secret_of(value: Value) -> Option<Secret> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{broker::Roles, settings::Texts};
+    use crate::settings::Texts;
 
     fn read(more: &str) -> SecurityConfig {
         let base = "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
@@ -422,7 +430,7 @@ mod tests {
         let roles = Roles { broker: true, controller: false };
         let listeners = Listeners::read(&mut r, roles, ottla_types::NodeId(1), &[]);
         assert!(r.problems.is_empty(), "{:?}", r.problems);
-        SecurityConfig::read(&r, &listeners)
+        SecurityConfig::read(&r, &listeners, roles)
     }
 
     #[test]
@@ -441,6 +449,9 @@ mod tests {
         );
         assert_eq!(outer.key_store.location.as_deref(), Some("/clients.pem"));
         assert_eq!((outer.key_store.kind.as_str(), outer.checks_host), ("PEM", false));
+        assert_eq!(outer.client_auth, ClientAuth::None, "KIP-684");
+        let own = read("listener.name.sasl_ssl.ssl.client.auth=required");
+        assert_eq!(own.listeners["SASL_SSL"].tls.client_auth, ClientAuth::Required);
         assert_eq!(config.protocol("CONTROLLER"), SecurityProtocol::Plaintext);
     }
 

@@ -8,15 +8,18 @@ use crate::key::{Key, boolean, class, double, int, list, long, password, short, 
 /// Why the keys of Kafka's thread that renews tickets have no effect.
 const TICKETS: &str = "the system's library of Kerberos fetches a ticket when one is needed";
 
+/// What a key needs that names another class than Kafka's own.
+const JAVA_CLASS: &str = "a loader for Java classes";
+
 /// Authorization, TLS, SASL and delegation tokens.
 #[rustfmt::skip] // one key reads as one entry
 pub(super) const KEYS: &[Key] = &[
     string("authorizer.class.name").or("").low()
         .doc("Class that decides who may do what; empty allows everything to everyone."),
     class("principal.builder.class").or("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
-        .refused("authentication")
+        .refused(JAVA_CLASS)
         .doc("Java class that turns a connection's identity into a principal."),
-    string("security.providers").null().low().refused("TLS and SASL")
+    string("security.providers").null().low().refused(JAVA_CLASS)
         .doc("Java classes of security providers."),
     password("delegation.token.secret.key").null()
         .doc("Secret from which delegation tokens are made."),
@@ -33,16 +36,16 @@ pub(super) const KEYS: &[Key] = &[
     list("ssl.cipher.suites").or("").list(&[], true).per_broker()
         .doc("Cipher suites that may be used."),
     string("ssl.client.auth").or("none").one_of(&["required", "requested", "none"]).per_broker()
-        .doc("Whether clients must, may or need not show a certificate."),
+        .doc("Whether clients must, may or need not show a certificate. A SASL_SSL listener takes it only with its own prefix."),
     list("ssl.enabled.protocols").or("TLSv1.2,TLSv1.3").list(&[], true).per_broker()
         .doc("TLS versions that may be used."),
     string("ssl.protocol").or("TLSv1.3").per_broker().meaningless("it chooses parts of Java's TLS")
         .doc("TLS version that is preferred."),
-    string("ssl.provider").null().per_broker().meaningless("it chooses parts of Java's TLS")
+    string("ssl.provider").null().per_broker().meaningless("TLS always uses rustls with ring, which is not FIPS-validated")
         .doc("Java security provider of TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
         .doc("How the name in a server's certificate is checked."),
-    class("ssl.engine.factory.class").null().low().per_broker().refused("TLS")
+    class("ssl.engine.factory.class").null().low().per_broker().refused(JAVA_CLASS)
         .doc("Java class that creates TLS engines."),
     password("ssl.key.password").null().per_broker()
         .doc("Password of the private key."),
@@ -80,15 +83,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("SASL mechanism towards controllers."),
     password("sasl.jaas.config").null().per_broker()
         .doc("Login module and its options."),
-    class("sasl.client.callback.handler.class").null().refused("SASL")
+    class("sasl.client.callback.handler.class").null().refused(JAVA_CLASS)
         .doc("Java class for client-side SASL callbacks."),
-    class("sasl.server.callback.handler.class").null().refused("another Java class")
+    class("sasl.server.callback.handler.class").null().refused(JAVA_CLASS)
         .doc("Java class for server-side SASL callbacks. Kafka's own for OAUTHBEARER are built in."),
     int("sasl.server.max.receive.size").or("524288")
         .doc("Largest SASL message that is accepted."),
-    class("sasl.login.callback.handler.class").null().refused("another Java class")
+    class("sasl.login.callback.handler.class").null().refused(JAVA_CLASS)
         .doc("Java class for login callbacks. Kafka's own for OAUTHBEARER are built in."),
-    class("sasl.login.class").null().refused("SASL")
+    class("sasl.login.class").null().refused(JAVA_CLASS)
         .doc("Java class that logs in."),
     int("sasl.login.connect.timeout.ms").null().low()
         .doc("Connect timeout towards the identity provider."),
@@ -159,10 +162,10 @@ pub(super) const KEYS: &[Key] = &[
     string("sasl.oauthbearer.jwks.endpoint.url").null()
         .doc("Where the keys are with which the identity provider signs tokens: a URL that begins with https:, http: or file:."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
-        .refused("another Java class")
+        .refused(JAVA_CLASS)
         .doc("Java class that fetches tokens."),
     class("sasl.oauthbearer.jwt.validator.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
-        .refused("another Java class")
+        .refused(JAVA_CLASS)
         .doc("Java class that checks tokens."),
     string("sasl.oauthbearer.scope").null()
         .doc("Scope that is asked for."),

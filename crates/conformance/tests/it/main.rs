@@ -45,6 +45,7 @@ mod readme;
 mod rights;
 mod rust_client;
 mod secured;
+mod security;
 mod system_calls;
 mod tokens;
 mod tools;

@@ -36,7 +36,8 @@ pub use retention::Retention;
 pub(crate) use snapshot::PartialSnapshot;
 pub use space::MetadataSpace;
 
-const WAL_FILE: &str = "ottla-quorum.wal";
+/// Name of the write-ahead log in the metadata directory.
+pub const WAL_FILE: &str = "ottla-quorum.wal";
 const STATE_FILE: &str = "ottla-quorum.state";
 /// File with the newest epoch and its leader, in Kafka's format.
 pub const QUORUM_STATE_FILE: &str = "quorum-state";

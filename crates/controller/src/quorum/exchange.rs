@@ -50,7 +50,8 @@ impl LogFetcher {
         let mut link = self.link.lock().await;
         let timeout = self.node.config.load().quorum.fetch_timeout;
         let patience = Patience { connect: timeout, answer: timeout };
-        let connection = link.connect(&address, patience, &self.node.outgoing.controllers).await?;
+        let connection =
+            link.connect(&address, patience, &self.node.outgoing.load_full().controllers).await?;
         self.latencies.channel.sent(0);
         let sent = send_fitted(&connection, &request(&self.node, own, place)).await;
         let fetched = sent.map_err(FetchError::from).and_then(|response| {

@@ -52,7 +52,8 @@ pub(super) async fn fetch(
     let network = node.config.load().network.clone();
     let patience = Patience { connect: network.setup_timeout, answer: network.controller_timeout };
     let mut link = Link::new(format!("controller-{}-snapshots", node.id()));
-    let connection = link.connect(&address, patience, &node.outgoing.controllers).await?;
+    let connection =
+        link.connect(&address, patience, &node.outgoing.load_full().controllers).await?;
     let storage = Arc::new(FsStorage::default());
     let mut incoming = PartialSnapshot::create(&storage, directory, id)?;
     loop {

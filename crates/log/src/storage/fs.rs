@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -89,6 +90,17 @@ fn is_within(path: &Path, parent: &Path) -> bool {
     matches!(rest, Some([] | [b'/', ..]))
 }
 
+/// Whether a file has metadata records, which include SCRAM credentials and the passwords among dynamic configs. Other
+/// users get no access to it, whatever the umask.
+fn holds_secrets(path: &Path) -> bool {
+    let starts = |path: &Path, prefix: &str| {
+        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+    };
+    path.parent().is_some_and(|dir| starts(dir, "__cluster_metadata-"))
+        || starts(path, "bootstrap.checkpoint")
+        || starts(path, "ottla-quorum.wal")
+}
+
 impl Storage for FsStorage {
     type File = File;
     type Lock = File;
@@ -109,6 +121,7 @@ impl Storage for FsStorage {
         self.with_descriptor(|| {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(true);
+            options.mode(if holds_secrets(path) { 0o660 } else { 0o666 });
             ottla_sys::open_for_reads(&mut options, path)
         })
     }

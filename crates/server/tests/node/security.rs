@@ -1,6 +1,7 @@
 //! Listeners that protect a node: who gets in, and what the others are told.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -109,6 +110,44 @@ fn only_users_with_their_password_get_in() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn tools_take_their_login_from_a_jaas_file_or_a_config_provider() -> Result<()> {
+    let options = NodeOptions::default()
+        .with("sasl.enabled.mechanisms", "PLAIN")
+        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with(
+            "sasl.jaas.config",
+            &format!("{PLAIN} required username=ada password=hush user_ada=hush;"),
+        );
+    let node = Secured::start("SASL_PLAINTEXT", options)?;
+    let [protocol, mechanism, jaas] = with_password("ada", "${env:WORD}");
+    let file = node.client(
+        "jaas",
+        &[&format!("KafkaClient {{ {PLAIN} required username=ada password=\"${{word}}\"; }};")],
+    )?;
+    let java = format!("-Djava.security.auth.login.config={} -Dword=hush", file.display());
+    for (settings, variable, value) in [
+        (&[&*protocol, &mechanism][..], "KAFKA_OPTS", &*java),
+        (&[&protocol, &mechanism, &jaas], "WORD", "hush"),
+    ] {
+        let client = node.client("client", settings)?;
+        for (name, words) in [
+            ("ottla", &["topic", "list", "-b"][..]),
+            ("kafka-topics", &["--list", "--bootstrap-server"]),
+        ] {
+            let mut command = command(words);
+            command
+                .arg0(name)
+                .args([&node.address, "--command-config"])
+                .arg(&client)
+                .env(variable, value);
+            let ran = run_bounded(&mut command, "", LIMIT)?;
+            ensure!(ran.code == Some(0), "{name} with {variable}: {ran:?}");
+        }
+    }
+    Ok(())
+}
+
 /// A store of the crate `tls`; its README says how it was made. Every password is `secret`.
 fn store(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
@@ -135,19 +174,15 @@ fn certificates_open_an_encrypted_listener() -> Result<()> {
     let read = node.run(&client, &["consume", "t", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read.stdout == lines, "{} bytes: {}", read.stdout.len(), read.stderr);
 
-    let change = |to: &str| -> Result<()> {
+    let change = |to: &str| {
         let set = format!("listener.name.clients.ssl.keystore.location={to}");
-        let ran = node.run(&client, &["config", "alter", "broker", "1", "--set", &set], "")?;
-        ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
-        Ok(())
+        node.run(&client, &["config", "alter", "broker", "1", "--set", &set], "")
     };
-    for (to, says) in [
-        ("/there/is/none.jks".to_owned(), "the old certificates stay in use"),
-        (store("../stores/server.jks"), "new certificates are in use"),
-    ] {
-        change(&to)?;
-        wait_until(says, LIMIT, || node.process.output().contains(says))?;
-    }
+    check_failure("a missing key store", &change("/there/is/none.jks")?, 1, &["none.jks"])?;
+    let ran = change(&store("../stores/server.jks"))?;
+    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
+    let says = "new certificates are in use";
+    wait_until(says, LIMIT, || node.process.output().contains(says))?;
 
     let unknown = node.client("unknown", &[known[0], known[1], known[3]])?;
     let ran = node.run(&unknown, &["topic", "list"], "")?;
@@ -227,7 +262,14 @@ fn the_page_leads_to_users_with_rights() -> Result<()> {
     ensure!(listed.contains("orders") && listed.contains("billing"), "{listed}");
     ensure!(succeeds(&ada, &read, "")? == "one\n", "what was granted");
     let ran = node.run(&ada, &["produce", "orders"], "two\n")?;
-    ensure!(ran.code != Some(0), "ada may not write: {}", ran.stdout);
+    check_failure("ada may not write", &ran, 5, &["topic orders"])?;
+    check_failure(
+        "its own user",
+        &node.run(&admin, &["user", "delete", "admin"], "")?,
+        2,
+        &["--yes"],
+    )?;
+    succeeds(&admin, &["user", "delete", "ada"], "")?;
     let log = node.process.output();
     ensure!(log.contains("Principal = User:ada is Denied operation = Describe"), "{log}");
     Ok(())

@@ -87,7 +87,7 @@ impl Service {
         match self {
             Self::Tls => (
                 "speaks TLS".to_owned(),
-                "Use a listener without TLS: `ottla` does not support TLS.",
+                "Pass a file with security.protocol=SSL or SASL_SSL and the trust store as --command-config, or in OTTLA_CLIENT_CONFIG.",
             ),
             Self::Http => (
                 "is an HTTP server, not a Kafka broker".to_owned(),

@@ -111,6 +111,14 @@ static CLUSTER: &[Alert] = &[
         description: "Clients refuse a node whose certificate has expired, and so do other nodes.",
     },
     Alert {
+        name: "OttlaAuthenticationFailures",
+        severity: Severity::Warning,
+        wait: "15m",
+        expression: promql("60 * rate(%[5m]) > 1", &[&FAILED_AUTHENTICATIONS]),
+        summary: "{{ $labels.listener }} of {{ $labels.instance }} rejects {{ $value | humanize }} authentications per minute",
+        description: "A client has outdated credentials, or someone is guessing passwords.",
+    },
+    Alert {
         name: "OttlaSeriesDropped",
         severity: Severity::Warning,
         wait: "15m",

@@ -44,6 +44,28 @@ static CONNECTIONS: &[Panel] = &[
         ],
     ),
     Panel::lines(
+        "Authentications",
+        "cps",
+        "Failures: a client has outdated credentials, or someone is guessing passwords. The node's log names the user.",
+        &[
+            query(
+                "{{listener}} successful",
+                "sum by (listener) (rate(%[$__rate_interval]))",
+                &[&SUCCESSFUL_AUTHENTICATIONS],
+            ),
+            query(
+                "{{listener}} failed",
+                "sum by (listener) (rate(%[$__rate_interval]))",
+                &[&FAILED_AUTHENTICATIONS],
+            ),
+            query(
+                "{{listener}} failed to re-authenticate",
+                "sum by (listener) (rate(%[$__rate_interval]))",
+                &[&FAILED_REAUTHENTICATIONS],
+            ),
+        ],
+    ),
+    Panel::lines(
         "Clients that send their own metrics",
         "short",
         "Clients that match a subscription of kafka-client-metrics; their metrics are at /metrics.",

@@ -1,0 +1,97 @@
+//! Completes the settings of a client, as Kafka's Java clients do when they start.
+
+use crate::error::ConfigError;
+use crate::jaas_file;
+use crate::java_options::SystemProperties;
+use crate::provider::{Lookup, Providers};
+use crate::settings::Texts;
+
+/// Resolves the references to config providers. A client with SASL and no `sasl.jaas.config` gets that of the section
+/// `KafkaClient` in the JAAS file that `KAFKA_OPTS` names.
+///
+/// # Errors
+/// A reference or the file cannot be resolved, or `KAFKA_OPTS` asks for a protection that is missing.
+pub fn complete_client_settings(
+    mut texts: Texts,
+    lookup: &dyn Lookup,
+) -> Result<Texts, ConfigError> {
+    let java = SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup);
+    let providers = Providers::read(&texts)?;
+    let resolve = |name: &str, text: &mut String| {
+        providers.resolve(name, text, lookup).map(|resolved| {
+            resolved.into_iter().for_each(|resolved| *text = resolved);
+        })
+    };
+    texts.iter_mut().try_for_each(|(name, text)| resolve(name, text))?;
+    let get = |name| texts.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
+    let protocol = get("security.protocol").unwrap_or_default().to_uppercase();
+    if protocol.ends_with("SSL") {
+        java.reject_revocation_checks().map_err(ConfigError::rule)?;
+    }
+    if !protocol.starts_with("SASL_") {
+        return Ok(texts);
+    }
+    let mechanism = get("sasl.mechanism").unwrap_or("GSSAPI").to_owned();
+    let mut modules = get("sasl.jaas.config").map(str::to_owned);
+    if let (None, Some(path)) = (&modules, java.jaas_file()) {
+        let found = jaas_file::client_module(path, &java, lookup, &mechanism);
+        let error = |error| ConfigError::rule(format!("{path}, which KAFKA_OPTS names: {error}"));
+        resolve(path, modules.insert(found.map_err(error)?))?;
+    }
+    if let Some(modules) = modules {
+        // Kafka's default. With another module, the error for the missing key says more.
+        if modules.contains("Krb5LoginModule") {
+            texts.insert("sasl.mechanism".to_owned(), mechanism);
+        }
+        texts.insert("sasl.jaas.config".to_owned(), modules);
+    }
+    Ok(texts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Machine(&'static str);
+
+    impl Lookup for Machine {
+        fn env(&self, name: &str) -> Option<String> {
+            let known = [("KAFKA_OPTS", self.0), ("WORD", "hush")];
+            known.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned())
+        }
+
+        fn file(&self, _: &str) -> Result<String, String> {
+            Ok("KafkaServer { a.PlainLoginModule required; };\r\nKafkaClient { a.Krb5LoginModule required;\r\n\
+                a.PlainLoginModule required password=\"${word}\"; };"
+                .to_owned())
+        }
+    }
+
+    fn completed(options: &'static str, settings: &str, key: &str) -> String {
+        let pairs = settings.split(',').filter_map(|pair| pair.split_once('='));
+        let texts = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
+        match complete_client_settings(texts, &Machine(options)) {
+            Ok(mut texts) => texts.remove(key).unwrap_or_default(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn the_login_module_comes_from_the_settings_or_else_from_the_jaas_file() {
+        let file = "-Djava.security.auth.login.config=/j -Dword=hush";
+        let (sasl, jaas) = ("security.protocol=SASL_PLAINTEXT", "sasl.jaas.config");
+        let with = |more: &str| completed(file, &format!("{sasl},{more}"), jaas);
+        assert_eq!(with("sasl.mechanism=PLAIN"), "a.PlainLoginModule required password=\"hush\";");
+        assert_eq!(with("sasl.jaas.config=own ${env:WORD}"), "own hush");
+        assert!(with("sasl.mechanism=SCRAM-SHA-256").contains("no login module for SCRAM-SHA-256"));
+        assert_eq!(completed(file, sasl, "sasl.mechanism"), "GSSAPI");
+        assert_eq!(completed(file, "", jaas), "");
+    }
+
+    #[test]
+    fn revocation_checks_are_not_dropped_silently() {
+        let option = "-Dcom.sun.net.ssl.checkRevocation=true";
+        assert!(completed(option, "security.protocol=SSL", "").contains("checkRevocation"));
+        assert_eq!(completed(option, "security.protocol=PLAINTEXT", ""), "");
+    }
+}

@@ -1,0 +1,116 @@
+//! Java's system properties, which Kafka's users set in `KAFKA_OPTS` as `-Dname=value`.
+
+use std::collections::BTreeMap;
+
+use crate::provider::Lookup;
+
+const JAAS_FILE: &str = "java.security.auth.login.config";
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+
+/// The system properties that a JVM would have.
+#[derive(Default)]
+pub(crate) struct SystemProperties(BTreeMap<String, String>);
+
+impl SystemProperties {
+    /// Reads the value of `KAFKA_OPTS`.
+    pub(crate) fn read(options: &str, lookup: &dyn Lookup) -> Self {
+        let fixed = [("/", "/"), ("file.separator", "/"), ("java.io.tmpdir", "/tmp")];
+        let mut all: BTreeMap<_, _> = fixed.map(|(name, text)| (name.into(), text.into())).into();
+        for (name, variable) in [("user.home", "HOME"), ("user.name", "USER"), ("user.dir", "PWD")]
+        {
+            all.extend(lookup.env(variable).map(|value| (name.to_owned(), value)));
+        }
+        let set = options.split_whitespace().filter_map(|word| unquoted(word).strip_prefix("-D"));
+        for property in set {
+            let (name, value) = property.split_once('=').unwrap_or((property, ""));
+            all.insert(name.to_owned(), value.to_owned());
+        }
+        Self(all)
+    }
+
+    /// Path of the JAAS file, if there is one.
+    pub(crate) fn jaas_file(&self) -> Option<&str> {
+        let path = unquoted(self.0.get(JAAS_FILE)?);
+        // Java takes `==` for: this file and no other.
+        let path = unquoted(path.strip_prefix('=').unwrap_or(path));
+        Some(path.strip_prefix("file:").unwrap_or(path)).filter(|path| !path.is_empty())
+    }
+
+    /// Fails if Java would check certificates for revocation, which a user of TLS must not lose silently.
+    pub(crate) fn reject_revocation_checks(&self) -> Result<(), String> {
+        match self.0.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            true => Err(format!(
+                "KAFKA_OPTS has -D{CHECK_REVOCATION}=true, and Ottla cannot check certificates for revocation; remove the \
+                 option to run without that check"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Replaces each `${name}` in the inside of a quoted JAAS value, as Java does; `None` if a property is not set, or if
+    /// nothing is left. References to the built-in config providers stay for them.
+    pub(crate) fn expand(&self, quoted: &str) -> Option<String> {
+        let (mut expanded, mut rest) = (String::new(), quoted);
+        while let Some((before, after)) = rest.split_once("${") {
+            let close = if after.starts_with('{') { "}}" } else { "}" };
+            let Some((name, after)) = after.split_once(close) else { break };
+            expanded.push_str(before);
+            if ["{", "env:", "file:"].iter().any(|start| name.starts_with(start)) {
+                expanded.extend(["${", name, close]);
+            } else {
+                for char in self.0.get(name)?.chars() {
+                    expanded.extend(matches!(char, '\\' | '"' | '\'').then_some('\\'));
+                    expanded.push(char);
+                }
+            }
+            rest = after;
+        }
+        expanded.push_str(rest);
+        (quoted.is_empty() || !expanded.is_empty()).then_some(expanded)
+    }
+}
+
+fn unquoted(word: &str) -> &str {
+    let inside = |quote| word.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NoLookup;
+
+    #[test]
+    fn the_jaas_file_is_named_among_other_options() {
+        for (options, expected) in [
+            ("-Xmx1g -Djava.security.auth.login.config=/j.conf -Da=b", Some("/j.conf")),
+            ("\"-Djava.security.auth.login.config==file:/j.conf\"", Some("/j.conf")),
+            ("-Djava.security.auth.login.config='/j.conf'", Some("/j.conf")),
+            ("-Djava.security.auth.login.config=", None),
+            ("-Xmx1g", None),
+        ] {
+            assert_eq!(
+                SystemProperties::read(options, &NoLookup).jaas_file(),
+                expected,
+                "{options}"
+            );
+        }
+    }
+
+    #[test]
+    fn properties_are_expanded_as_by_java() {
+        let properties = SystemProperties::read(r#"-Da=1 -Da=${b} -Dq=x"\ -Dempty"#, &NoLookup);
+        for (text, expected) in [
+            ("", Some("")),
+            ("$a {a} ${a}${/}${a}", Some("$a {a} ${b}/${b}")),
+            ("${q}", Some(r#"x\"\\"#)),
+            ("${{a}} ${env:A} ${a", Some("${{a}} ${env:A} ${a")),
+            ("x${empty}", Some("x")),
+            ("${empty}", None),
+            ("${unset}", None),
+            ("${vault:path:key}", None),
+        ] {
+            assert_eq!(properties.expand(text).as_deref(), expected, "{text}");
+        }
+    }
+}

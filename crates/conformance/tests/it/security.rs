@@ -1,0 +1,98 @@
+//! Security across restarts, waits and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka` a real Kafka is the control,
+//! except in the tests that name Ottla: there it is stricter than Kafka.
+
+mod operators;
+mod rotation;
+mod settings;
+mod stale;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use ottla_conformance::script::{self, Entrance, Side};
+use ottla_testkit::{Node, NodeOptions};
+use serde_json::{Value as Json, json};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const PASSWORD: &str = "hush";
+const USERS_JAAS: &str = "listener.name.users.plain.sasl.jaas.config";
+
+/// Resource types, operations and permissions, by their codes.
+const TOPIC: i8 = 2;
+const GROUP: i8 = 3;
+const CLUSTER: i8 = 4;
+const READ: i8 = 3;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// A node with an authorizer. Its usual listener is for the super user; `ada` and `eve` authenticate at `USERS`.
+fn options() -> NodeOptions {
+    NodeOptions { listeners: vec!["USERS"], ..NodeOptions::default() }
+        .with(
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
+        )
+        .with("sasl.enabled.mechanisms", "PLAIN")
+        .with(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD} user_eve={PASSWORD};"))
+        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with("super.users", "User:ANONYMOUS")
+}
+
+/// A client that authenticates with PLAIN at an address, or is anonymous there.
+fn client(node: &Node, address: &str, user: Option<&str>) -> Result<Side> {
+    let login = user.map(|user| (user.to_owned(), PASSWORD.to_owned()));
+    Side::enter(
+        node,
+        [(); 2].map(|()| Entrance { address: address.to_owned(), login: login.clone() }),
+    )
+}
+
+fn user(node: &Node, name: &str) -> Result<Side> {
+    client(node, node.listener("USERS")?, Some(name))
+}
+
+fn admin(node: &Node) -> Result<Side> {
+    client(node, node.bootstrap(), None)
+}
+
+/// Executes a script; returns the last response.
+fn run(side: &mut Side, text: &str) -> Result<Json> {
+    let mut last = Json::Null;
+    for step in script::parse(text)? {
+        last = side.execute(&step, *step.versions.start())?;
+    }
+    Ok(last)
+}
+
+fn acl(user: &str, permission: i8, operation: i8, (kind, name): (i8, &str)) -> Json {
+    json!({
+        "resourceType": kind, "resourceName": name, "resourcePatternType": 3, "principal": format!("User:{user}"),
+        "host": "*", "operation": operation, "permissionType": permission,
+    })
+}
+
+fn create_acls(admin: &mut Side, acls: &[Json]) -> Result<()> {
+    let request = json!({"creations": acls});
+    run(admin, &format!("CreateAcls 3 {request}\n  until results[0].errorCode = 0")).map(drop)
+}
+
+fn delete_acls_of(admin: &mut Side, user: &str) -> Result<()> {
+    let filter = json!({
+        "resourceTypeFilter": 1, "resourceNameFilter": null, "patternTypeFilter": 1,
+        "principalFilter": format!("User:{user}"), "hostFilter": null, "operation": 1, "permissionType": 1,
+    });
+    run(admin, &format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
+}
+
+/// Sets dynamic configs of a broker; returns the error message, if there is an error.
+fn alter(admin: &mut Side, broker: usize, configs: &[(&str, &str)]) -> Result<Option<String>> {
+    let set = |(name, value): &(_, _)| json!({"name": name, "configOperation": 0, "value": value});
+    let configs = Vec::from_iter(configs.iter().map(set));
+    let resource =
+        json!({"resourceType": 4, "resourceName": broker.to_string(), "configs": configs});
+    let response =
+        run(admin, &format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})))?;
+    let result = response["responses"].get(0).context("a result")?;
+    Ok((result["errorCode"] != 0).then(|| result["errorMessage"].to_string()))
+}

@@ -1,0 +1,104 @@
+//! What Ottla's operators see: the audit log, failed authentications, and who can read the metadata.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use ottla_conformance::RawClient;
+use ottla_testkit::{Kind, Node, free_port, wait_until};
+
+use super::*;
+
+fn count_lines(node: &mut Node, text: &str) -> Result<usize> {
+    Ok(node.process()?.output().lines().filter(|line| line.contains(text)).count())
+}
+
+#[test]
+fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()> {
+    let mut node = Node::start(Kind::Ottla, options())?;
+    let mut admin = admin(&node)?;
+    let acls =
+        Vec::from_iter((0..1_500).map(|n| acl("ada", DENY, READ, (TOPIC, &format!("t{n}")))));
+    create_acls(&mut admin, &acls)?;
+    delete_acls_of(&mut admin, "ada")?;
+    for change in ["created StandardAcl", "deleted StandardAcl"] {
+        ensure!(count_lines(&mut node, change)? == acls.len(), "{change}");
+    }
+    ensure!(count_lines(&mut node, "is Allowed")? == 0);
+    let level = r#"IncrementalAlterConfigs 1 {"resources": [{"resourceType": 8, "resourceName": "1", "configs": [{"name": "kafka.authorizer.logger", "configOperation": 0, "value": "DEBUG"}]}]}"#;
+    ensure!(run(&mut admin, level)?["responses"][0]["errorCode"] == 0);
+    create_acls(&mut admin, &[acl("ada", ALLOW, READ, (CLUSTER, "kafka-cluster"))])?;
+    ensure!(0 < count_lines(&mut node, "User:ANONYMOUS is Allowed operation = Alter")?);
+    Ok(())
+}
+
+#[test]
+fn a_client_cannot_forge_a_log_line() -> Result<()> {
+    let mut node = Node::start(Kind::Ottla, options())?;
+    let forged = "x\nFORGED\rFORGED";
+    create_acls(&mut admin(&node)?, &[acl("ada", ALLOW, READ, (GROUP, forged))])?;
+    run(&mut user(&node, "eve")?, &format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})))?;
+    ensure!(RawClient::connect(node.listener("USERS")?)?.log_in(forged, "wrong-password").is_err());
+    wait_until("three lines", LIMIT, || {
+        count_lines(&mut node, r"x\nFORGED\rFORGED").is_ok_and(|it| it == 3)
+    })?;
+    let log = node.process()?.output();
+    ensure!(!log.split(['\n', '\r']).any(|line| line.starts_with("FORGED")), "{log}");
+    ensure!(log.contains("(PLAIN, user x") && !log.contains("wrong-password"), "{log}");
+    Ok(())
+}
+
+#[test]
+fn authentications_are_counted_for_each_listener() -> Result<()> {
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let node = Node::start(Kind::Ottla, options().with("ottla.http.listener", &http))?;
+    for password in [PASSWORD, "wrong", "wrong"] {
+        let is_accepted =
+            RawClient::connect(node.listener("USERS")?)?.log_in("ada", password).is_ok();
+        ensure!(is_accepted == (password == PASSWORD));
+    }
+    let mut stream = TcpStream::connect(&http)?;
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+    let page = std::io::read_to_string(stream)?;
+    for (name, count) in [
+        ("successful_authentication", 1),
+        ("failed_authentication", 2),
+        ("failed_reauthentication", 0),
+    ] {
+        let start = format!("kafka_server_socket_server_metrics_{name}_total{{listener=\"USERS\"");
+        let line = page.lines().find(|line| line.starts_with(&start));
+        ensure!(line.is_some_and(|line| line.ends_with(&format!(" {count}"))), "{name}: {line:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn other_users_cannot_read_the_metadata() -> Result<()> {
+    let mut node = Node::prepare(options())?;
+    let data = node.data();
+    let files = || -> Result<Vec<PathBuf>> {
+        let mut files =
+            Vec::from(["bootstrap.checkpoint", "ottla-quorum.wal"].map(|it| data.join(it)));
+        if let Ok(entries) = std::fs::read_dir(data.join("__cluster_metadata-0")) {
+            files.extend(entries.flatten().map(|entry| entry.path()));
+        }
+        Ok(files)
+    };
+    let is_readable =
+        |file: &Path| file.metadata().is_ok_and(|it| it.permissions().mode() & 0o007 != 0);
+    let readable = || files().map(|all| all.into_iter().find(|it| is_readable(it)));
+    node.format(Kind::Ottla)?;
+    ensure!(readable()?.is_none(), "after formatting: {:?}", readable());
+    node.start_as(Kind::Ottla)?;
+    node.stop()?;
+    ensure!(4 < files()?.len() && readable()?.is_none(), "after a run: {:?}", readable());
+    // As Kafka and release 0.1.1 leave them.
+    for file in files()? {
+        std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))?;
+    }
+    node.restart()?;
+    ensure!(readable()?.is_none(), "after an upgrade: {:?}", readable());
+    Ok(())
+}

@@ -1,0 +1,155 @@
+//! Certificates and certificate authorities change while a cluster runs.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
+use ottla_tls::{Authority, Validity};
+use ottla_types::WallTime;
+
+use super::*;
+
+const KEY_STORE: &str = "listener.name.inner.ssl.keystore.location";
+const TRUST_STORE: &str = "listener.name.inner.ssl.truststore.location";
+
+fn validity() -> Result<Validity> {
+    let now = WallTime::from_millis(
+        SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?,
+    );
+    let day = Duration::from_secs(86_400);
+    Ok(Validity { begins: now.minus(day), expires: now.plus(day * 90) })
+}
+
+/// Writes a key store in PEM.
+fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
+    let own = authority.issue("node", &[host.to_owned()], validity()?)?;
+    std::fs::write(path, format!("{}{}", own.key.expose(), own.certificate))?;
+    Ok(path.display().to_string())
+}
+
+fn trust(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
+    std::fs::write(
+        &path,
+        String::from_iter(authorities.iter().map(|it| &*it.files().certificate)),
+    )?;
+    Ok(path.display().to_string())
+}
+
+/// Brokers that replicate over TLS, and show each other certificates.
+fn replicating(key_store: &str, trust_store: &str) -> NodeOptions {
+    NodeOptions { listeners: vec!["INNER"], ..NodeOptions::default() }
+        .with(
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INNER:SSL",
+        )
+        .with("inter.broker.listener.name", "INNER")
+        .with("ssl.client.auth", "required")
+        .with("ssl.keystore.type", "PEM")
+        .with("ssl.truststore.type", "PEM")
+        .with("ssl.keystore.location", key_store)
+        .with("ssl.truststore.location", trust_store)
+}
+
+#[test]
+fn a_key_store_that_cannot_be_used_is_rejected() -> Result<()> {
+    let folder = Folder::new("stores")?;
+    let path = |name: &str| folder.path().join(name);
+    let (own, other) = (Authority::new("own", validity()?)?, Authority::new("other", validity()?)?);
+    let key_store = issue(&path("node"), &own, "localhost")?;
+    let node =
+        Node::start(Kind::target(), replicating(&key_store, &trust(path("trust"), &[&own])?))?;
+    let mut admin = admin(&node)?;
+    for (key, store) in [
+        (KEY_STORE, path("missing").display().to_string()),
+        (KEY_STORE, issue(&path("another-host"), &own, "elsewhere.example")?),
+        (KEY_STORE, issue(&path("untrusted"), &other, "localhost")?),
+        (TRUST_STORE, path("missing").display().to_string()),
+        (TRUST_STORE, trust(path("without-own"), &[&other])?),
+    ] {
+        ensure!(alter(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
+    }
+    let renewed = issue(&path("renewed"), &own, "localhost")?;
+    ensure!(alter(&mut admin, 1, &[(KEY_STORE, &renewed)])?.is_none());
+    Ok(())
+}
+
+fn are_all_in_sync(node: &Node) -> Result<bool> {
+    let response = run(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
+    let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
+    let is_in_sync = |it: &Json| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 3);
+    Ok(partitions.len() == 3 && partitions.iter().all(is_in_sync))
+}
+
+/// Sends a record to each partition; returns how many this broker has acknowledged for all in-sync replicas.
+fn produce(admin: &mut Side) -> Result<usize> {
+    let partitions = [0, 1, 2].map(|index| json!({"index": index, "records": "batch:count=1"}));
+    let request = json!({"acks": -1, "timeoutMs": 5_000, "topicData": [{"name": "t", "partitionData": partitions}]});
+    let response = run(admin, &format!("Produce 9 {request}"))?;
+    let results = response["responses"][0]["partitionResponses"].as_array().context("results")?;
+    Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
+}
+
+/// Each step overwrites the same files, and sets their paths again. Then one node restarts, so that the others must connect
+/// with what they have loaded. The trust store has 150 further authorities, which a server names in its handshake.
+#[test]
+fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
+    let folder = Folder::new("stores")?;
+    let name = |n| format!("Example Trust Services Incorporated, Root Certification Authority {n}");
+    let others =
+        (0..150).map(|n| Ok(Authority::new(&name(n), validity()?)?)).collect::<Result<Vec<_>>>()?;
+    let (old, new) = (Authority::new("old", validity()?)?, Authority::new("new", validity()?)?);
+    let write = |issuer, trusted: &[&Authority]| {
+        let trusted = Vec::from_iter(others.iter().chain(trusted.iter().copied()));
+        let key_store = issue(&folder.path().join("node"), issuer, "localhost")?;
+        anyhow::Ok((key_store, trust(folder.path().join("trust"), &trusted)?))
+    };
+    let (key_store, trust_store) = write(&old, &[&old])?;
+    let first = Node::start(Kind::target(), replicating(&key_store, &trust_store))?;
+    let broker = |id| {
+        Node::start_broker(
+            Kind::target(),
+            &first,
+            replicating(&key_store, &trust_store).with("node.id", id),
+        )
+    };
+    let (second, mut third) = (broker("2")?, broker("3")?);
+    let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 3}], "timeoutMs": 20000}
+  until topics[0].errorCode = 0"#;
+    run(&mut admin(&first)?, create)?;
+    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    std::thread::scope(|scope| {
+        let load = scope.spawn(|| {
+            let mut producers = [admin(&first)?, admin(&second)?];
+            while !is_over.load(Ordering::Relaxed) {
+                for producer in &mut producers {
+                    acknowledged.fetch_add(produce(producer)?, Ordering::Relaxed);
+                }
+            }
+            anyhow::Ok(())
+        });
+        let steps: [(_, &[&Authority]); 3] =
+            [(&old, &[&old, &new]), (&new, &[&old, &new]), (&new, &[&new])];
+        let rotated = steps.into_iter().try_for_each(|(issuer, trusted)| {
+            write(issuer, trusted)?;
+            for (id, node) in (1..).zip([&first, &second, &third]) {
+                let error = alter(&mut admin(node)?, id, &[(KEY_STORE, &key_store), (TRUST_STORE, &trust_store)])?;
+                ensure!(error.is_none(), "broker {id}: {error:?}");
+            }
+            third.stop()?;
+            third.restart()?;
+            // The others must also fetch from it.
+            let elect = r#"ElectLeaders 2 {"electionType": 0, "topicPartitions": null, "timeoutMs": 20000}"#;
+            wait_until("the third broker to lead", LIMIT, || {
+                let leads = || admin(&third).and_then(|mut it| run(&mut it, elect).and_then(|_| produce(&mut it)));
+                leads().is_ok_and(|count| 0 < count) && are_all_in_sync(&first).unwrap_or(false)
+            })
+            .with_context(|| first.tail())
+        });
+        is_over.store(true, Ordering::Relaxed);
+        load.join().ok().context("a panic")?.and(rotated)
+    })?;
+    ensure!(0 < acknowledged.into_inner());
+    Ok(())
+}
