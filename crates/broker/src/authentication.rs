@@ -155,7 +155,11 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    fn new(listener: &str, security: &ListenerSecurity) -> Result<Self, String> {
+    fn new(
+        listener: &str,
+        security: &ListenerSecurity,
+        old: Option<&Self>,
+    ) -> Result<Self, String> {
         let sasl = &security.sasl;
         let wrong = |key: &str, error: &dyn std::fmt::Display| {
             format!("{key} of listener {listener} cannot be used: {error}")
@@ -178,10 +182,18 @@ impl Login {
         let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
         let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
         let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
-        let issuer =
-            sasl.issuer.as_ref().filter(|_| with_sasl).map(|issuer| {
-                Issuer::new(listener, issuer, module(Mechanism::OAuth)).map(Arc::new)
-            });
+        // The keys that were fetched must outlast an outage of the provider.
+        let is_same = |old: &&Self| {
+            old.settings.sasl.issuer == sasl.issuer
+                && old.modules(Mechanism::OAuth).first() == module(Mechanism::OAuth)
+        };
+        let kept = old.filter(is_same).and_then(|old| old.issuer.clone());
+        let issuer = sasl.issuer.as_ref().filter(|_| with_sasl).map(|issuer| {
+            kept.map_or_else(
+                || Issuer::new(listener, issuer, module(Mechanism::OAuth)).map(Arc::new),
+                Ok,
+            )
+        });
         let kerberos = mechanisms.contains(&Mechanism::Kerberos).then(|| {
             let missing =
                 "there is none for GSSAPI: it names the principal and the keytab of this node";
@@ -302,8 +314,9 @@ impl Authentication {
                 it.settings.sasl == security.sasl
                     && it.settings.tls.principal_rules == security.tls.principal_rules
             };
-            let kept = current.get(name).filter(is_same).cloned();
-            Ok((name.clone(), kept.map_or_else(|| Login::new(name, security).map(Arc::new), Ok)?))
+            let old = current.get(name);
+            let new = || Login::new(name, security, old.map(|old| &**old)).map(Arc::new);
+            Ok((name.clone(), old.filter(is_same).cloned().map_or_else(new, Ok)?))
         };
         config
             .listeners
@@ -395,15 +408,18 @@ mod tests {
 
     use super::*;
 
-    /// How far a client has come that has just connected to the listener `IN`.
-    fn first(roles: &str, settings: &str) -> Result<Access, String> {
+    fn config(roles: &str, settings: &str) -> Result<BrokerConfig, String> {
         let base = "node.id=1\ncontroller.listener.names=C\ncontroller.quorum.voters=2@c:1\n\
                     inter.broker.listener.name=IN\nlisteners=IN://h:1\nadvertised.listeners=IN://h:1\n";
         let text = format!("process.roles={roles}\n{base}{settings}");
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let layers = Layers::new(pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect());
-        let config = layers.config().map_err(|errors| format!("{errors:?}"))?;
-        let made = Authentication::new(&config, [0; 32])?;
+        layers.config().map_err(|errors| format!("{errors:?}"))
+    }
+
+    /// How far a client has come that has just connected to the listener `IN`.
+    fn first(roles: &str, settings: &str) -> Result<Access, String> {
+        let made = Authentication::new(&config(roles, settings)?, [0; 32])?;
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
         Ok(made.first(&ConnectionContext::detached(1, "IN", at, at)))
     }
@@ -429,6 +445,28 @@ mod tests {
             !limited.takes_login(Some(at(1)), at(1_000))
                 && limited.takes_login(Some(at(1)), at(1_001))
         );
+    }
+
+    #[test]
+    fn the_keys_of_an_identity_provider_outlast_other_changes() {
+        let with = |more: &str| {
+            let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,C:PLAINTEXT";
+            let url = "sasl.oauthbearer.jwks.endpoint.url=file:/keys";
+            config("broker", &format!("{map}\nsasl.enabled.mechanisms=OAUTHBEARER\n{url}\n{more}"))
+                .unwrap()
+        };
+        let authentication = Authentication::new(&with(""), [0; 32]).unwrap();
+        let issuer = authentication.sasl("IN").unwrap().issuer.clone().unwrap();
+        for (more, is_kept) in
+            [("connections.max.reauth.ms=9", true), ("sasl.oauthbearer.expected.issuer=a", false)]
+        {
+            let logins = authentication.logins(&with(more)).unwrap();
+            assert_eq!(
+                Arc::ptr_eq(&issuer, logins["IN"].issuer.as_ref().unwrap()),
+                is_kept,
+                "{more}"
+            );
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ use protection::Protection;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::limit_connections;
-pub(crate) use reconfigure::{apply_security, is_security_config, validate_security};
+pub(crate) use reconfigure::{apply_security, until_security_is_applied, validate_security};
 
 /// How a node is started.
 #[non_exhaustive]

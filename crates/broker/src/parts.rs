@@ -3,6 +3,7 @@
 //! [`crate::node`] makes them, complete, before a listener opens. Each handler names the parts that it uses; nothing below
 //! this crate knows them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -67,8 +68,9 @@ pub(crate) struct Parts {
     pub(crate) log_levels: Option<Arc<dyn LogLevels>>,
     /// Resolves references in dynamic configs.
     pub(crate) lookup: Arc<dyn Lookup + Send + Sync>,
-    /// Held while security settings are read and applied, so that older ones never replace newer ones.
-    pub(crate) reconfiguring: Mutex<()>,
+    /// Listeners whose dynamic security configs could not be applied. Locked while such settings are read and applied, so
+    /// that older ones never replace newer ones.
+    pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
     /// Set when the node stops: fetches that wait for data are answered with what there is.
     pub(crate) stopping: AtomicBool,
     /// Notified then.

@@ -103,7 +103,7 @@ impl Layers {
         BrokerConfig::read(&self.merged)
     }
 
-    /// As [`Self::config`], with the references in dynamic configs resolved. Only providers that the static settings
+    /// As [`Self::config`], with the references in dynamic security configs resolved. Only providers that the static settings
     /// declare count, so that the operator decides what those who may alter configs can make the node read.
     ///
     /// # Errors
@@ -111,7 +111,11 @@ impl Layers {
     pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
         let (providers, mut texts) = (Providers::declared(&self.fixed)?, (*self.merged).clone());
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
-        for (name, text) in self.merged.iter().filter(|(name, _)| is_dynamic(*name)) {
+        for (name, text) in self
+            .merged
+            .iter()
+            .filter(|(name, _)| is_dynamic(*name) && protection::is_security_config(name))
+        {
             texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
             if let Some(provider) = providers.undeclared(text).filter(|_| is_sensitive(name)) {
                 return Err(ConfigError::rule(format!(
@@ -120,6 +124,14 @@ impl Layers {
             }
         }
         BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))
+    }
+
+    /// Why a security config has no effect on a node with this configuration, or not for every listener or mechanism.
+    pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
+        protection::why_inert(name, &self.merged, &config.security).or_else(|| {
+            let other = protection::overriding(name, &self.merged);
+            other.map(|other| format!("{other} takes precedence where it applies"))
+        })
     }
 
     /// The layers with these as the dynamic configs of a target.

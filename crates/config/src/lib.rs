@@ -64,6 +64,7 @@ pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,
 };
 pub use ottla_types::HostPort;
+pub use protection::is_security_config;
 pub use provider::{Lookup, NoLookup};
 pub use settings::{Origin, Setting, Settings, Texts, is_sensitive};
 pub use suggest::nearest;

@@ -12,6 +12,22 @@ use crate::{
     value::Value,
 };
 
+/// Whether a config may change how connections are protected.
+pub fn is_security_config(name: &str) -> bool {
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name));
+    key.is_some_and(Key::is_of_secure_listeners)
+}
+
+/// A key that takes precedence over this one, for a listener or for one of its mechanisms.
+pub(crate) fn overriding<'a>(name: &str, texts: &'a Texts) -> Option<&'a str> {
+    let base = table::listener_base(name).unwrap_or(name);
+    let prefix = name.strip_suffix(base)?;
+    let is_narrower = |it: &&String| {
+        *it != name && it.starts_with(prefix) && table::listener_base(it) == Some(base)
+    };
+    texts.keys().find(is_narrower).map(String::as_str)
+}
+
 /// The missing feature that this setting needs; `secured` says whether any listener uses TLS or SASL.
 pub(crate) fn missing(name: &str, text: &str, secured: bool) -> Option<&'static str> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;

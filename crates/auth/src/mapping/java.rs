@@ -23,9 +23,9 @@ pub(super) const NAME_MAX: usize = 4_096;
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     /// As it is written.
-    anywhere: Regex,
+    anywhere: Box<Regex>,
     /// The same, for whole texts.
-    whole: Regex,
+    whole: Box<Regex>,
 }
 
 impl Pattern {
@@ -35,6 +35,7 @@ impl Pattern {
                 .delegate_size_limit(SIZE_LIMIT)
                 .backtrack_limit(BACKTRACK_LIMIT)
                 .build()
+                .map(Box::new)
                 .map_err(|error| error.to_string())
         };
         let text = &escape_quotations(text);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
-use ottla_config::{Target, is_list, table};
+use ottla_config::{Target, is_list, is_security_config, table};
 use ottla_links::Forwarder;
 use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_partitions::Refusal;
@@ -22,7 +22,7 @@ use ottla_types::ErrorCode;
 
 use super::broker_loggers;
 use super::forward::forward;
-use crate::node::{apply_security, is_security_config, validate_security};
+use crate::node::{apply_security, validate_security};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 

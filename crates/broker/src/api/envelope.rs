@@ -57,6 +57,10 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
+    // The sender retries this error, and not a denial.
+    if ctx.rights.awaits_acls() {
+        return Reply::Now(refused(ErrorCode::NotController));
+    }
     // The client's name in the envelope is believed, so only brokers may send one.
     if !ctx.rights.allow_cluster(Operation::ClusterAction) {
         return Reply::Now(refused(ErrorCode::ClusterAuthorizationFailed));

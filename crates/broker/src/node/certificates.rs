@@ -102,7 +102,7 @@ pub(super) fn watch(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
 }
 
 fn look(parts: &Parts) {
-    let _one = parts.reconfiguring.lock();
+    let _one = parts.outdated_listeners.lock();
     let now = parts.node.clock.wall();
     for (listener, tls) in &parts.certificates {
         log_renewal(listener, tls.reload(now));

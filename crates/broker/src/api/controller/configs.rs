@@ -248,12 +248,18 @@ pub(crate) fn quotas(
         .collect();
     let asked: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
     let validate_only = request.validate_only;
+    let changer = changer(ctx, validate_only);
     let decision = Request::AlterQuotas(AlterQuotas { entries, validate_only });
     ask_audited(right(ctx), controller, decision, move |answer| {
         use alter_client_quotas_response::{EntityData, EntryData};
         let results: Vec<(NameValues, Verdict)> = match answer {
             Ok(Response::QuotasAltered(altered)) => altered
                 .into_iter()
+                .inspect(|(entity, result)| {
+                    if let (Some(changer), Ok(())) = (&changer, result) {
+                        changer.log_change(format_args!("changed the quotas of {entity}"));
+                    }
+                })
                 .map(|(entity, result)| (entity.0.into_iter().collect(), outcome(&result)))
                 .collect(),
             other => {

@@ -75,6 +75,26 @@ fn a_key_store_that_cannot_be_used_is_rejected() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn ottla_validates_the_certificate_that_a_broker_shows_to_controllers() -> Result<()> {
+    let folder = Folder::new("stores")?;
+    let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
+    let options =
+        replicating(&issue(&path("node"), &own, "localhost")?, &trust(path("trust"), &[&own])?)
+            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
+            .with("ssl.endpoint.identification.algorithm", " ");
+    let controller = Node::start(Kind::Ottla, options.clone())?;
+    let broker = Node::start_broker(Kind::Ottla, &controller, options.with("node.id", "2"))?;
+    let other = issue(&path("another-host"), &own, "elsewhere.example")?;
+    let error = alter(
+        &mut admin(&broker)?,
+        2,
+        &[("listener.name.controller.ssl.keystore.location", &other)],
+    )?;
+    ensure!(error.as_ref().is_some_and(|it| it.contains("listener CONTROLLER")), "{error:?}");
+    Ok(())
+}
+
 fn are_all_in_sync(node: &Node) -> Result<bool> {
     let response = run(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
     let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
@@ -91,14 +111,15 @@ fn produce(admin: &mut Side) -> Result<usize> {
     Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
 }
 
-/// Each step overwrites the same files, and sets their paths again. Then one node restarts, so that the others must connect
-/// with what they have loaded. The trust store has 150 further authorities, which a server names in its handshake.
+/// Each step overwrites the key store and sets its path again, and sets another trust store than the static one. Then one
+/// node restarts, so that the others must connect with what they have loaded. The trust stores have 250 further authorities,
+/// which a server names in its handshake.
 #[test]
 fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
     let folder = Folder::new("stores")?;
     let name = |n| format!("Example Trust Services Incorporated, Root Certification Authority {n}");
     let others =
-        (0..150).map(|n| Ok(Authority::new(&name(n), validity()?)?)).collect::<Result<Vec<_>>>()?;
+        (0..250).map(|n| Ok(Authority::new(&name(n), validity()?)?)).collect::<Result<Vec<_>>>()?;
     let (old, new) = (Authority::new("old", validity()?)?, Authority::new("new", validity()?)?);
     let write = |issuer, trusted: &[&Authority]| {
         let trusted = Vec::from_iter(others.iter().chain(trusted.iter().copied()));
@@ -106,15 +127,17 @@ fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
         anyhow::Ok((key_store, trust(folder.path().join("trust"), &trusted)?))
     };
     let (key_store, trust_store) = write(&old, &[&old])?;
-    let first = Node::start(Kind::target(), replicating(&key_store, &trust_store))?;
-    let broker = |id| {
+    let unchanged = folder.path().join("static").display().to_string();
+    std::fs::copy(&trust_store, &unchanged)?;
+    let first = Node::start(Kind::target(), replicating(&key_store, &unchanged))?;
+    let broker = |id, trust_store| {
         Node::start_broker(
             Kind::target(),
             &first,
-            replicating(&key_store, &trust_store).with("node.id", id),
+            replicating(&key_store, trust_store).with("node.id", id),
         )
     };
-    let (second, mut third) = (broker("2")?, broker("3")?);
+    let (second, mut third) = (broker("2", &unchanged)?, broker("3", &trust_store)?);
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 3}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
     run(&mut admin(&first)?, create)?;

@@ -48,6 +48,11 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
         ((USERS_JAAS, "a.PlainLoginModule"), "sasl.jaas.config"),
         ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "does not declare"),
         ((mechanisms, "NONE"), "NONE"),
+        (
+            ("listener.name.USERS.plain.sasl.jaas.config", "a.PlainLoginModule required;"),
+            "lower case",
+        ),
+        (("listener.name.users.sasl.jaas.config", "a.PlainLoginModule required;"), "precedence"),
     ] {
         let error = alter(&mut admin, 1, &[config])?.unwrap_or_default();
         ensure!(error.contains(says), "{config:?}: {error}");
@@ -62,4 +67,31 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
     ensure!(user(&node, "eve").is_err() && user(&node, "ada").is_ok());
     ensure!(alter(&mut super::admin(&node)?, 1, &[(mechanisms, "SCRAM-SHA-256")])?.is_none());
     wait_until("PLAIN to be disabled", LIMIT, || user(&node, "ada").is_err())
+}
+
+/// The static settings still have the user that the dynamic ones have removed.
+#[test]
+fn ottla_keeps_a_listener_closed_until_its_dynamic_configs_apply() -> Result<()> {
+    let folder = Folder::new("secrets")?;
+    let [secrets, unmounted] = ["secrets", "unmounted"].map(|name| folder.path().join(name));
+    std::fs::write(&secrets, format!("ada={PASSWORD}"))?;
+    let options = options().with("config.providers", "file").with(
+        "config.providers.file.class",
+        "org.apache.kafka.common.config.provider.FileConfigProvider",
+    );
+    let mut node = Node::start(Kind::Ottla, options)?;
+    let only_ada = format!("{PLAIN} user_ada=\"${{file:{}:ada}}\";", secrets.display());
+    let configs = [("a.reporter.token", "${file:/missing:key}"), (USERS_JAAS, &only_ada)];
+    ensure!(alter(&mut admin(&node)?, 1, &configs)?.is_none());
+    node.stop()?;
+    std::fs::rename(&secrets, &unmounted)?;
+    node.restart()?;
+    wait_until("the error", LIMIT, || node.tail().contains("the listener stays closed"))?;
+    let removed = std::thread::scope(|scope| {
+        let removed = scope.spawn(|| user(&node, "eve").is_err());
+        std::fs::rename(&unmounted, &secrets)?;
+        anyhow::Ok(removed.join())
+    })?;
+    ensure!(removed.is_ok_and(|is_rejected| is_rejected));
+    wait_until("the listener to open", LIMIT, || user(&node, "ada").is_ok())
 }
