@@ -44,7 +44,15 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             Err(error) => Some(format!("could not be opened: {error}")),
         }
     };
-    if let Some(what) = partition.with_log(check).flatten() {
+    // The checkpoints forget a partition as soon as its deletion begins.
+    let is_served = || {
+        broker
+            .replicas
+            .partitions
+            .by_id(partition.id())
+            .is_some_and(|it| std::ptr::eq(&*it, partition))
+    };
+    if let Some(what) = partition.with_log(check).flatten().filter(|_| is_served()) {
         let name = partition.topic_partition();
         world.violate(format_args!("{name} on broker {id} {what} after a power cut"));
     }

@@ -61,6 +61,14 @@ impl Checker {
         }
     }
 
+    /// The highest offset that DeleteRecords has named, with or without a response.
+    pub(super) fn deletable_before(&self, partition: PartitionId) -> Offset {
+        let finished =
+            self.partitions.get(&partition).map_or(Offset::ZERO, |it| it.deletable_before);
+        let pending = self.pending_deletes.iter().filter(|it| it.0.has_same_name(partition));
+        pending.fold(finished, |most, it| most.max(it.1))
+    }
+
     pub(super) fn check_partial_read(&mut self, read: &Read) -> Checked {
         self.check_log_start(read)?;
         let start = read.range.start.max(read.log_start);
@@ -107,9 +115,8 @@ impl Checker {
     }
 
     fn check_log_start(&mut self, read: &Read) -> Checked {
+        let deletable = self.deletable_before(read.partition);
         let model = self.partitions.entry(read.partition).or_default();
-        let pending = self.pending_deletes.iter().filter(|it| it.0.has_same_name(read.partition));
-        let deletable = pending.fold(model.deletable_before, |most, it| most.max(it.1));
         let (from, sent_bytes) = (model.verified_start.max(deletable), model.sent_bytes);
         if read.log_start <= from {
             return Ok(());

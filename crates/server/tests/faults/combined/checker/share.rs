@@ -42,11 +42,15 @@ impl Checker {
         self.records[id.0].accepted_in.get_or_insert(self.share_epoch);
     }
 
-    /// Checks that every committed record from the log start offset on was delivered.
+    /// Checks that every committed record from the log start offset on was delivered. A crash may bring records back that
+    /// the share group has skipped after DeleteRecords.
     pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> Checked {
-        let undelivered = self.committed_in(partition, log_start..).find(|(_, record)| {
-            !record.is_delivered && self.transaction_state(record) == TransactionState::Committed
-        });
+        let deleted = self.deletable_before(partition);
+        let undelivered =
+            self.committed_in(partition, log_start.max(deleted)..).find(|(_, record)| {
+                !record.is_delivered
+                    && self.transaction_state(record) == TransactionState::Committed
+            });
         undelivered.map_or(Ok(()), |(offset, _)| {
             let detail = format!("offset {offset} of {partition} never reached the share group");
             Err(ViolationKind::UndeliveredRecord.because(detail))
