@@ -150,7 +150,7 @@ pub(crate) enum Step {
 }
 
 impl Exchange {
-    /// Who the client claims to be, for the log of a failure. Tokens and tickets name nobody before they are verified.
+    /// Who the client claims to be, for the log of a failure. Tokens and tickets have no name before they are verified.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
         match self {
             Self::First(Mechanism::Plain) => Some(PlainMessage::parse(message).ok()?.user.clone()),
