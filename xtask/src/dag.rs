@@ -12,7 +12,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("foundation", &["codec", "types", "sys", "metrics"]),
     ("format", &["config", "record", "schema", "protocol"]),
     ("machinery", &["log", "coordinator", "quota"]),
-    ("core", &["replica", "quorum", "metadata", "group", "txn", "share", "auth", "history"]),
+    ("auth", &["auth"]),
+    ("core", &["replica", "quorum", "metadata", "group", "txn", "share", "history"]),
     ("tls", &["tls"]),
     ("net", &["net"]),
     ("client", &["client"]),
@@ -124,7 +125,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
     ("rand", &[], "randomness comes in as an argument, drawn by the shell with rustix's getrandom"),
     ("memmap2", &["sys"], "mapped files are `sys`'s only"),
     ("libc", &["sys"], "use rustix, in `sys` or a shell; libc for what rustix has not"),
-    ("openssl", &[], "TLS is rustls with ring"),
+    ("openssl", &["tls"], "certificates and keys are `tls`'s only; the TLS protocol is rustls"),
 ];
 
 /// Checks the workspace and prints its layers.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use openssl::x509::X509;
 use ottla_types::WallTime;
-use rustls::client::ResolvesClientCert;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
+use rustls::pki_types::UnixTime;
+use rustls::server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
@@ -14,11 +15,13 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use crate::error::TlsError;
+use crate::error::{TlsError, handshake_error_text};
 use crate::pem;
+use crate::revocation::Revocation;
 use crate::settings::{ClientAuth, TlsSettings};
 use crate::store::{Identity, Stores};
-use crate::trust::{ClientVerifier, ServerVerifier, Trust};
+use crate::trust::{Role, Trust};
+use crate::verifier::{ClientVerifier, ServerVerifier};
 
 /// Where systems have the certificates that they trust, in PEM.
 const SYSTEM_STORES: [&str; 6] = [
@@ -55,14 +58,18 @@ impl TlsSettings {
     pub fn check_own_certificate(&self, now: WallTime) -> Result<(), TlsError> {
         let stores = Stores::load(self)?;
         let Some(identity) = &stores.identity else { return Ok(()) };
-        let provider = provider(self)?;
-        let trust = Trust::new(trusted(&stores)?, &provider);
+        // Without distribution points: a CA's server that is down must not keep a node from starting.
+        let revocation = Revocation { file: stores.crls.clone(), fetcher: None };
+        let revocation =
+            if self.crl_fetcher.is_some() { Revocation::default() } else { revocation };
+        let trust = Trust::new(trusted(&stores)?, revocation);
         let since = u64::try_from(now.as_millis()).unwrap_or_default();
         let at = UnixTime::since_unix_epoch(std::time::Duration::from_millis(since));
         for key in &identity.keys {
             let Some((own, others)) = key.cert.split_first() else { continue };
-            if let Err(error) = trust.check_server(own, others, at) {
+            if let Err(error) = trust.verify(own, others, Role::Server, at) {
                 identity.check_expiry(now)?;
+                let error = handshake_error_text(&error.into());
                 let reason = format!("the trust store does not accept its certificate: {error}");
                 return Err(TlsError::Malformed { place: identity.place.clone(), reason });
             }
@@ -120,20 +127,23 @@ pub(crate) fn server(
             "a listener with TLS needs ssl.keystore.location or ssl.keystore.key".to_owned(),
         )
     })?;
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(settings)?)
         .map_err(unusable)?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
         asked => {
-            let trust = Trust::new(trusted(stores)?, &provider);
-            let required = asked == ClientAuth::Required;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-                trust, required, &provider,
-            )))
+            let verifier =
+                ClientVerifier::new(trust(settings, stores)?, asked == ClientAuth::Required);
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
-    Ok(Arc::new(builder.with_cert_resolver(Arc::new(Keys::new(identity)))))
+    let mut config = builder.with_cert_resolver(Arc::new(Keys::new(identity)));
+    if settings.client_auth != ClientAuth::None && settings.checks_revocation() {
+        // A resumed session skips verification.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+    }
+    Ok(Arc::new(config))
 }
 
 /// The configuration of outbound connections, from stores that are read.
@@ -142,26 +152,40 @@ pub(crate) fn client(
     stores: &Stores,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = provider(settings)?;
-    let trust = Trust::new(trusted(stores)?, &provider);
-    let verifier = ServerVerifier { trust, verify_host: settings.verify_host };
+    let verifier =
+        ServerVerifier { trust: trust(settings, stores)?, verify_host: settings.verify_host };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(settings)?)
         .map_err(unusable)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(Arc::new(match &stores.identity {
+    let mut config = match &stores.identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(Keys::new(identity))),
         None => builder.with_no_client_auth(),
-    }))
+    };
+    if settings.checks_revocation() {
+        // A resumed session skips verification.
+        config.resumption = Resumption::disabled();
+    }
+    Ok(Arc::new(config))
+}
+
+fn trust(settings: &TlsSettings, stores: &Stores) -> Result<Trust, TlsError> {
+    let revocation = Revocation { file: stores.crls.clone(), fetcher: settings.crl_fetcher };
+    Ok(Trust::new(trusted(stores)?, revocation))
 }
 
 /// The configured certificates, or the system's.
-fn trusted(stores: &Stores) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn trusted(stores: &Stores) -> Result<Vec<X509>, TlsError> {
     if let Some(trusted) = &stores.trusted {
         return Ok(trusted.clone());
     }
     let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    let mut found = texts.filter_map(|text| pem::certificates(&text).ok());
+    // One certificate that cannot be parsed is not trusted, and does not make the others unusable.
+    let mut found = texts.filter_map(|text| {
+        let sections = pem::sections(&text, "CERTIFICATE").ok()?;
+        Some(Vec::from_iter(sections.iter().filter_map(|it| X509::from_der(&it.bytes).ok())))
+    });
     found.find(|found| !found.is_empty()).ok_or_else(|| {
         TlsError::Setting(
             "no ssl.truststore.location, and the system has no trusted certificates either"

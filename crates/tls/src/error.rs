@@ -1,8 +1,10 @@
 //! What can be wrong with settings and stores. No error contains a password or a key.
 
-use std::io;
+use std::sync::Arc;
+use std::{fmt, io};
 
 use ottla_types::WallTime;
+use rustls::{CertificateError, OtherError};
 
 /// Why there is no configuration. `place` is the file, or the setting that has the store in itself.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +103,10 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    pub(crate) fn malformed(reason: &str) -> Self {
+        Self::Malformed(reason.to_owned())
+    }
+
     pub(crate) fn at(self, place: &str) -> TlsError {
         let place = place.to_owned();
         match self {
@@ -111,8 +117,34 @@ impl Fault {
     }
 }
 
-impl From<crate::der::Malformed> for Fault {
-    fn from(malformed: crate::der::Malformed) -> Self {
-        Self::Malformed(malformed.0.to_owned())
+impl From<yasna::ASN1Error> for Fault {
+    fn from(_: yasna::ASN1Error) -> Self {
+        Self::Malformed("it is corrupt or has another format (invalid ASN.1)".to_owned())
+    }
+}
+
+/// Why a peer's certificate is rejected, where rustls has no error of its own for it.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+struct Rejection(String);
+
+/// rustls prints the debug form.
+impl fmt::Debug for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+pub(crate) fn rejection(reason: String) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(Rejection(reason))))
+}
+
+/// The text of a handshake error, with the plain reason if this crate has rejected a certificate.
+pub fn handshake_error_text(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
+            format!("invalid peer certificate: {reason}")
+        }
+        other => other.to_string(),
     }
 }

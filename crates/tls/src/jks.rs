@@ -2,25 +2,25 @@
 //!
 //! JCEKS, its relative with other encryption, is not read.
 
-use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use openssl::pkey::{PKey, Private};
+use openssl::x509::X509;
+use sha1::{Digest, Sha1};
+use zeroize::Zeroizing;
 
-use crate::der::{OCTET_STRING, OID, Reader, SEQUENCE};
 use crate::error::Fault;
-use crate::store::{Entry, Passwords};
+use crate::pbe::{self, Algorithm};
+use crate::store::{self, Entry, Passwords};
 
 pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
-const PROTECTION: &[u8] = &[0x2b, 6, 1, 4, 1, 0x2a, 2, 17, 1, 1];
+const PROTECTION: &[u64] = &[1, 3, 6, 1, 4, 1, 42, 2, 17, 1, 1];
+const SHA1_OUTPUT_LEN: usize = 20;
 
 /// Reads all entries. Without a password the store is not checked, as in Java.
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
     let (body, digest) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
     if let Some(password) = passwords.store {
-        let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-        context.update(&wide(password));
-        context.update(b"Mighty Aphrodite");
-        context.update(body);
-        if context.finish().as_ref() != digest {
+        let hash = Sha1::new_with_prefix(wide(password)).chain_update(b"Mighty Aphrodite");
+        if hash.chain_update(body).finalize()[..] != digest[..] {
             return Err(Fault::WrongPassword("store"));
         }
     }
@@ -44,7 +44,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
                     chain.push(input.certificate(version)?);
                 }
                 let key = passwords.key().map(|password| open_key(sealed, password)).transpose()?;
-                Entry { alias, chain, key: key.map(|key| PrivatePkcs8KeyDer::from(key).into()) }
+                Entry { alias, chain, key }
             }
             2 => Entry { alias, chain: vec![input.certificate(version)?], key: None },
             _ => return Err(Fault::Malformed("it has entries of an unknown kind".to_owned())),
@@ -59,33 +59,31 @@ fn short() -> Fault {
 }
 
 /// Two bytes for each character.
-fn wide(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+fn wide(password: &str) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(password.encode_utf16().flat_map(u16::to_be_bytes).collect())
 }
 
 /// The key is mixed with a stream of hashes that begins with a salt, and has a hash of itself behind it.
-fn open_key(sealed: &[u8], password: &str) -> Result<Vec<u8>, Fault> {
-    let mut info = Reader::new(sealed).sequence()?;
-    if Reader::new(info.expect(SEQUENCE)?).expect(OID)? != PROTECTION {
-        return Err(Fault::Malformed("its key is encrypted in an unknown way".to_owned()));
+fn open_key(sealed: &[u8], password: &str) -> Result<PKey<Private>, Fault> {
+    let (Algorithm { oid, .. }, data) = pbe::parse_encrypted_key(sealed)?;
+    if oid.components() != PROTECTION {
+        return Err(Fault::malformed("its key is encrypted in an unknown way"));
     }
-    let data = info.expect(OCTET_STRING)?;
     let (salt, data) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
     let (data, check) = data.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
     let password = wide(password);
-    let hash = |more: &[u8]| {
-        let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-        context.update(&password);
-        context.update(more);
-        context.finish()
-    };
+    let hash = |more: &[u8]| Sha1::new_with_prefix(&password).chain_update(more).finalize();
     let mut stream = hash(salt);
-    let mut key = data.to_vec();
+    let mut key = Zeroizing::new(data.to_vec());
     for part in key.chunks_mut(SHA1_OUTPUT_LEN) {
-        part.iter_mut().zip(stream.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
-        stream = hash(stream.as_ref());
+        part.iter_mut().zip(stream).for_each(|(byte, mask)| *byte ^= mask);
+        stream = hash(&stream);
     }
-    if hash(&key).as_ref() == check { Ok(key) } else { Err(Fault::WrongPassword("key")) }
+    if hash(&key)[..] == check[..] {
+        store::parse_key(&key)
+    } else {
+        Err(Fault::WrongPassword("key"))
+    }
 }
 
 /// What is not read yet.
@@ -108,12 +106,12 @@ impl<'a> Input<'a> {
         Ok(String::from_utf8_lossy(self.take(len)?).into_owned())
     }
 
-    fn certificate(&mut self, version: usize) -> Result<CertificateDer<'static>, Fault> {
+    fn certificate(&mut self, version: usize) -> Result<X509, Fault> {
         // Before version 2 all certificates were X.509.
         if version >= 2 {
             self.text()?;
         }
         let len = self.number()?;
-        Ok(self.take(len)?.to_vec().into())
+        store::parse_certificate(self.take(len)?)
     }
 }

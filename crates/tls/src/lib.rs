@@ -1,6 +1,7 @@
 //! TLS as Kafka's users have it set up: their stores, protocols and cipher suites, for rustls.
 //!
-//! [`TlsSettings`] are Kafka's `ssl.*` settings, and make configurations of rustls, with ring as the provider. A
+//! [`TlsSettings`] are Kafka's `ssl.*` settings, and make configurations of rustls, with ring as the provider and OpenSSL
+//! for certificates. A
 //! [`ServerTls`] or [`ClientTls`] holds one that can be exchanged while it is in use. An [`Authority`] makes certificates for
 //! clusters that have none.
 //!
@@ -8,10 +9,12 @@
 
 #![doc = include_str!("../README.md")]
 
+mod anchor;
 mod certificate;
 mod config;
-mod der;
+mod crl;
 mod error;
+mod extensions;
 mod issue;
 mod jks;
 mod name;
@@ -19,16 +22,23 @@ mod pbe;
 mod pem;
 mod pkcs12;
 mod reload;
+mod revocation;
+mod scheme;
 mod settings;
 mod signature;
 mod store;
+#[cfg(test)]
+mod test_der;
 mod trust;
+mod verifier;
 
 pub use certificate::{CertificateFacts, RENEWAL_DAYS, certificate_facts, distinguished_name};
 pub use config::{cipher_suite_name, protocol_name};
-pub use error::TlsError;
+pub use crl::Crl;
+pub use error::{TlsError, handshake_error_text};
 pub use issue::{Authority, Issued, Validity};
 pub use reload::{ClientTls, Reloadable, ServerTls};
+pub use revocation::CrlFetcher;
 pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
 pub use signature::JwtAlgorithm;

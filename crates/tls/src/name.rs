@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::der::{Malformed, OID, Reader, Result, SET};
+use openssl::x509::X509NameRef;
 
 /// Attributes that have a keyword in RFC 2253. All others appear as their number and the encoded value.
 const KEYWORDS: [(&[u8], &str); 9] = [
@@ -16,74 +16,61 @@ const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
 ];
-const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
 /// String types: UTF8, Printable, T61, IA5, General, Universal and BMP.
 const TEXTS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
 
-/// The text of a name, given the content of its SEQUENCE.
-pub(crate) fn text(name: &[u8]) -> Result<String> {
-    let mut parts = Vec::new();
-    let mut names = Reader::new(name);
-    while !names.is_empty() {
-        let mut attributes = Reader::new(names.expect(SET)?);
-        let mut part = String::new();
-        while !attributes.is_empty() {
-            if !part.is_empty() {
-                part.push('+');
-            }
-            attribute(&mut attributes.sequence()?, &mut part)?;
-        }
-        parts.push(part);
-    }
-    parts.reverse();
-    Ok(parts.join(","))
+/// The text of a name; `None` if it is malformed.
+pub(crate) fn rfc2253(name: &X509NameRef) -> Option<String> {
+    format_name(&name.to_der().ok()?)
 }
 
-/// The most specific common name.
-pub(crate) fn common_name(name: &[u8]) -> Result<Option<String>> {
-    let mut found = None;
-    let mut names = Reader::new(name);
-    while !names.is_empty() {
-        let mut attributes = Reader::new(names.expect(SET)?);
-        while !attributes.is_empty() {
-            let mut attribute = attributes.sequence()?;
-            if attribute.expect(OID)? == COMMON_NAME {
-                found = Some(String::from_utf8_lossy(attribute.any()?.content).into_owned());
-            }
-        }
-    }
-    Ok(found)
+fn format_name(der: &[u8]) -> Option<String> {
+    let parsed = yasna::parse_ber(der, |name| {
+        name.collect_sequence_of(|relative_name| {
+            relative_name.collect_set_of(|attribute| {
+                attribute.read_sequence(|fields| {
+                    let oid = fields.next().read_tagged_der()?;
+                    let (value, whole) =
+                        fields.next().read_with_buffer(|it| it.read_tagged_der())?;
+                    Ok(format_attribute(oid.value(), value.value(), whole))
+                })
+            })
+        })
+    });
+    let parts = parsed.ok()?.into_iter().rev();
+    let parts = parts.map(|part| Some(part.into_iter().collect::<Option<Vec<_>>>()?.join("+")));
+    Some(parts.collect::<Option<Vec<_>>>()?.join(","))
 }
 
-fn attribute(attribute: &mut Reader<'_>, out: &mut String) -> Result<()> {
-    let oid = attribute.expect(OID)?;
-    let value = attribute.any()?;
+/// `whole` is the value with its tag and length.
+fn format_attribute(oid: &[u8], value: &[u8], whole: &[u8]) -> Option<String> {
+    let mut out = String::new();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid);
     match keyword {
         Some((_, keyword)) => out.push_str(keyword),
-        None => push_number(oid, out)?,
+        None => push_number(oid, &mut out)?,
     }
     out.push('=');
-    if keyword.is_some() && TEXTS.contains(&value.tag) {
-        escape(&String::from_utf8_lossy(value.content), out);
-        return Ok(());
+    if keyword.is_some() && TEXTS.contains(whole.first()?) {
+        escape(&String::from_utf8_lossy(value), &mut out);
+        return Some(out);
     }
     out.push('#');
-    for byte in value.whole {
+    for byte in whole {
         // Writing to a string does not fail.
         let _ = write!(out, "{byte:02x}");
     }
-    Ok(())
+    Some(out)
 }
 
-/// Parts have up to 128 bits, as those that are UUIDs. A longer one is refused, so that no two types look alike.
-fn push_number(oid: &[u8], out: &mut String) -> Result<()> {
+/// Parts have up to 128 bits, as those that are UUIDs. A longer one is rejected, so that no two types look alike.
+fn push_number(oid: &[u8], out: &mut String) -> Option<()> {
     let mut value = 0u128;
     let mut first = true;
     for byte in oid {
         if value.leading_zeros() < 7 {
-            return Err(Malformed("the type of an attribute is out of range"));
+            return None;
         }
         value = value << 7 | u128::from(byte & 0x7f);
         if byte & 0x80 != 0 {
@@ -97,7 +84,7 @@ fn push_number(oid: &[u8], out: &mut String) -> Result<()> {
         }
         value = 0;
     }
-    Ok(())
+    Some(())
 }
 
 fn escape(value: &str, out: &mut String) {
@@ -119,7 +106,11 @@ fn escape(value: &str, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::der::{SEQUENCE, encode};
+    use crate::test_der::{OID, SEQUENCE, SET, encode};
+
+    fn text(content: &[u8]) -> Option<String> {
+        format_name(&encode(SEQUENCE, &[content]))
+    }
 
     fn one(oid: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
         encode(SEQUENCE, &[&encode(OID, &[oid]), &encode(tag, &[value])])
@@ -142,7 +133,6 @@ mod tests {
             text(&name).unwrap(),
             "UID=u+CN=\\ a b,OU=x\\, y\\=z,O=q\\#,1.2.840.113549.1.9.1=#16056140622e63,C=DE,2.5.4.5=#13023132"
         );
-        assert_eq!(common_name(&name).unwrap().unwrap(), " a b");
         let other = set(&[&one(&[0x55, 4, 3], 0x0c, "a+b<c>;\"d\\#é/ü".as_bytes())]);
         assert_eq!(text(&other).unwrap(), "CN=a\\+b\\<c\\>\\;\\\"d\\\\\\#é/ü");
     }
@@ -156,6 +146,6 @@ mod tests {
         ];
         let name = |oid: &[u8]| text(&encode(SET, &[&one(oid, 0x0c, b"a")]));
         assert_eq!(name(&of_uuid).unwrap(), "2.25.329800735698586629295641978511506172918=#0c0161");
-        assert!(name(&[&[105, 0x81], &of_uuid[1..]].concat()).is_err());
+        assert!(name(&[&[105, 0x81], &of_uuid[1..]].concat()).is_none());
     }
 }

@@ -3,62 +3,41 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
-};
+use openssl::pkey::{PKey, Private};
+use openssl::x509::X509;
+use zeroize::Zeroizing;
 
 use crate::error::Fault;
-use crate::pbe;
+use crate::{pbe, store};
 
-/// One section: what stands behind BEGIN, and the decoded bytes.
-struct Section<'a> {
+/// One section: the label after BEGIN, and the decoded bytes.
+pub(crate) struct Section<'a> {
     label: &'a str,
-    bytes: Vec<u8>,
+    pub(crate) bytes: Zeroizing<Vec<u8>>,
 }
 
 /// All certificates, in their order.
-pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, Fault> {
-    let sections = sections(text, "CERTIFICATE")?;
-    Ok(sections.into_iter().map(|section| section.bytes.into()).collect())
+pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, Fault> {
+    sections(text, "CERTIFICATE")?.iter().map(|it| store::parse_certificate(&it.bytes)).collect()
 }
 
 /// The private key, if there is one.
 pub(crate) fn private_key(
     text: &str,
     password: Option<&str>,
-) -> Result<Option<PrivateKeyDer<'static>>, Fault> {
-    let mut sections = sections(text, "PRIVATE KEY")?;
-    if sections.len() > 1 {
-        return Err(Fault::Malformed(format!("it has {} private keys", sections.len())));
-    }
-    let Some(section) = sections.pop() else { return Ok(None) };
-    let bytes = section.bytes;
-    Ok(Some(match section.label {
-        "ENCRYPTED PRIVATE KEY" => {
-            let password = password.ok_or(Fault::NoPassword("key"))?;
-            PrivatePkcs8KeyDer::from(pbe::open_key(&bytes, password)?).into()
+) -> Result<Option<PKey<Private>>, Fault> {
+    match sections(text, "PRIVATE KEY")?.as_slice() {
+        [] => Ok(None),
+        [Section { label: "ENCRYPTED PRIVATE KEY", bytes }] => {
+            pbe::decrypt_key(bytes, password.ok_or(Fault::NoPassword("key"))?).map(Some)
         }
-        "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(bytes).into(),
-        "EC PRIVATE KEY" => PrivateSec1KeyDer::from(bytes).into(),
-        _ => PrivatePkcs8KeyDer::from(bytes).into(),
-    }))
+        [plain] => store::parse_key(&plain.bytes).map(Some),
+        all => Err(Fault::Malformed(format!("it has {} private keys", all.len()))),
+    }
 }
 
-/// A section, in lines as other programs write them.
-pub(crate) fn encode(label: &str, bytes: &[u8]) -> String {
-    let digits = STANDARD.encode(bytes);
-    let mut text = format!("-----BEGIN {label}-----\n");
-    for (at, digit) in digits.chars().enumerate() {
-        if 0 < at && at % 64 == 0 {
-            text.push('\n');
-        }
-        text.push(digit);
-    }
-    text + &format!("\n-----END {label}-----\n")
-}
-
-/// Those whose label ends so. Errors do not have the label itself: with a line damaged, a whole key stands there.
-fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a>>, Fault> {
+/// Those whose label ends so. Errors do not have the label itself: with a corrupt line, a whole key stands there.
+pub(crate) fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a>>, Fault> {
     const DASHES: &str = "-----";
     let mut found = Vec::new();
     let mut rest = text;
@@ -75,9 +54,10 @@ fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a>>, Fault> 
                 "its key is encrypted in openssl's old form; `openssl pkcs8 -topk8` converts it";
             return Err(Fault::Malformed(reason.to_owned()));
         }
-        let digits: String = body.split_ascii_whitespace().collect();
+        let digits = Zeroizing::new(String::from_iter(body.split_ascii_whitespace()));
         let bytes = STANDARD
-            .decode(digits)
+            .decode(&digits)
+            .map(Zeroizing::new)
             .map_err(|_| Fault::Malformed(format!("the {wanted} is not valid base64")))?;
         found.push(Section { label, bytes });
     }
@@ -93,8 +73,8 @@ mod tests {
         let text = "Bag Attributes: x\n-----BEGIN CERTIFICATE----- AQ ID -----END CERTIFICATE-----\r\n\
             -----BEGIN CERTIFICATE REQUEST-----\n?\n-----END CERTIFICATE REQUEST-----\n\
             -----BEGIN CERTIFICATE-----\nBA==\n-----END CERTIFICATE-----";
-        let found = certificates(text).unwrap();
-        assert_eq!(found, [vec![1, 2, 3].into(), vec![4].into()]);
+        let found = sections(text, "CERTIFICATE").unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|it| &it.bytes[..])), [&[1, 2, 3][..], &[4]]);
         assert!(private_key(text, None).unwrap().is_none());
     }
 
@@ -113,6 +93,6 @@ mod tests {
         let text = "-----BEGIN PRIVATE KEY----\nc2VjcmV0\n----END PRIVATE KEY-----\n\
             -----BEGIN X-----\n-----END X-----";
         let said = "the PRIVATE KEY is not valid base64".to_owned();
-        assert_eq!(private_key(text, None), Err(Fault::Malformed(said)));
+        assert_eq!(private_key(text, None).unwrap_err(), Fault::Malformed(said));
     }
 }

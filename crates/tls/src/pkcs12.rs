@@ -1,230 +1,317 @@
-//! PKCS#12 (RFC 7292), the format of keytool since Java 9, and of `openssl pkcs12`.
+//! PKCS #12 (RFC 7292), the format of keytool since Java 9 and of `openssl pkcs12`, in DER or BER.
+//!
+//! OpenSSL's own reader returns one key, takes one password and hides which certificates Java trusts, so the entries
+//! are collected here.
 
 use std::collections::BTreeMap;
 
-use ring::digest::{self, Algorithm};
-use ring::hmac;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use hmac::digest::core_api::BlockSizeUser;
+use hmac::digest::{Digest, FixedOutputReset};
+use hmac::{Mac, SimpleHmac};
+use openssl::pkey::{PKey, Private};
+use openssl::x509::{X509, X509NameRef};
+use pkcs12::kdf::{self, Pkcs12KeyType};
+use sha1::Sha1;
+use sha2::{Sha224, Sha256, Sha384, Sha512};
+use yasna::models::ObjectIdentifier;
+use yasna::{ASN1Result, BERReader, DERWriter, Tag};
+use zeroize::Zeroizing;
 
-use crate::certificate::{by_subject, chain_from};
-use crate::der::{self, INTEGER, Malformed, OCTET_STRING, OID, Reader, SEQUENCE, SET, encode};
 use crate::error::Fault;
-use crate::pbe::{self, Purpose};
-use crate::store::{Entry, Passwords};
+use crate::pbe::{self, Algorithm};
+use crate::store::{self, Entry, Passwords};
+use crate::trust::CHAIN_MAX;
 
-const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
-const ENCRYPTED_DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 6];
-/// What the types of bags begin with; a number follows.
-const BAG: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1];
-const X509: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 22, 1];
-const FRIENDLY_NAME: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 20];
-const LOCAL_KEY_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 21];
-/// Java's mark of certificates that are trusted, and do not only belong to a key.
-const TRUSTED: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 1, 1];
-const SHA1: &[u8] = &[0x2b, 14, 3, 2, 26];
-/// What SHA-2 begins with; a number follows.
-const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
+const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
+const ENCRYPTED_DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 6];
+const KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 1];
+const ENCRYPTED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];
+const CERTIFICATE_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 3];
+const X509_CERTIFICATE: &[u64] = &[1, 2, 840, 113_549, 1, 9, 22, 1];
+const FRIENDLY_NAME: &[u64] = &[1, 2, 840, 113_549, 1, 9, 20];
+const LOCAL_KEY_ID: &[u64] = &[1, 2, 840, 113_549, 1, 9, 21];
+/// Java's attribute of certificates that are trusted, and are not only part of a key's chain.
+const TRUSTED_KEY_USAGE: &[u64] = &[2, 16, 840, 1, 113_894, 746_875, 1, 1];
+const ANY_EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37, 0];
+const SHA1: &[u64] = &[1, 3, 14, 3, 2, 26];
 
-/// Any use, in Java's mark of trusted certificates.
-const ANY_USE: &[u8] = &[0x55, 0x1d, 0x25, 0];
-const NULL: u8 = 0x05;
-const BMP_STRING: u8 = 0x1e;
-/// Rounds of the checksum's key derivation, as in Java.
-const ROUNDS: u32 = 10_000;
-/// Each key gets a copy of its chain. All of them together are no longer than so many times the store.
-const COPIES_MAX: usize = 100;
+/// Iterations of the MAC's key derivation, as in Java.
+const MAC_ITERATIONS: i32 = 10_000;
 
-/// A store that trusts one certificate, for programs that read no PEM. It is not encrypted, since a certificate is no secret;
-/// its checksum is of SHA-1, which every version of Java knows.
-pub(crate) fn trust_store(
-    certificate: &[u8],
-    alias: &str,
-    password: &str,
-    salt: &[u8],
-) -> Result<Vec<u8>, Fault> {
-    let oid = |parts: &[&[u8]]| encode(OID, parts);
-    let data = |content: &[u8]| {
-        let content = encode(0xa0, &[&encode(OCTET_STRING, &[content])]);
-        encode(SEQUENCE, &[&oid(&[DATA]), &content])
+/// A store that trusts one certificate. It is not encrypted, since a certificate is no secret. Its MAC uses SHA-1, which
+/// every version of Java supports.
+pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt: &[u8]) -> Vec<u8> {
+    fn typed(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
+        writer.write_sequence(|fields| {
+            fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
+            fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
+        });
+    }
+    fn attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
+        writer.write_sequence(|fields| {
+            fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
+            fields.next().write_set_of(|values| value(values.next()));
+        });
+    }
+    let list_of = |one: &dyn Fn(DERWriter<'_>)| {
+        yasna::construct_der(|list| list.write_sequence(|items| one(items.next())))
     };
-    let value = encode(0xa0, &[&encode(OCTET_STRING, &[certificate])]);
-    let value = encode(0xa0, &[&encode(SEQUENCE, &[&oid(&[X509]), &value])]);
-    let alias: Vec<u8> = alias.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let named = encode(SET, &[&encode(BMP_STRING, &[&alias])]);
-    let named = encode(SEQUENCE, &[&oid(&[FRIENDLY_NAME]), &named]);
-    let trusted = encode(SEQUENCE, &[&oid(&[TRUSTED]), &encode(SET, &[&oid(&[ANY_USE])])]);
-    let bag = encode(SEQUENCE, &[&oid(&[BAG, &[3]]), &value, &encode(SET, &[&named, &trusted])]);
-    let safe = encode(SEQUENCE, &[&data(&encode(SEQUENCE, &[&bag]))]);
-
-    let hash = &digest::SHA1_FOR_LEGACY_USE_ONLY;
-    let key = pbe::derive(hash, Purpose::Mac, password, salt, ROUNDS, hash.output_len())?;
-    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &key);
-    let sum = encode(OCTET_STRING, &[hmac::sign(&key, &safe).as_ref()]);
-    let kind = encode(SEQUENCE, &[&oid(&[SHA1]), &encode(NULL, &[])]);
-    // Without leading zeros, which DER does not have.
-    let [_, _, high, low] = ROUNDS.to_be_bytes();
-    let rounds = encode(INTEGER, &[&[high, low]]);
-    let salt = encode(OCTET_STRING, &[salt]);
-    let mac = encode(SEQUENCE, &[&encode(SEQUENCE, &[&kind, &sum]), &salt, &rounds]);
-    Ok(encode(SEQUENCE, &[&encode(INTEGER, &[&[3]]), &data(&safe), &mac]))
+    let bags = list_of(&|bag| {
+        bag.write_sequence(|fields| {
+            fields.next().write_oid(&ObjectIdentifier::from_slice(CERTIFICATE_BAG));
+            fields
+                .next()
+                .write_tagged(Tag::context(0), |it| typed(it, X509_CERTIFICATE, certificate));
+            fields.next().write_set_of(|all| {
+                let any = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
+                attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
+                attribute(all.next(), TRUSTED_KEY_USAGE, |it| it.write_oid(&any));
+            });
+        });
+    });
+    let safe = list_of(&|part| typed(part, DATA, &bags));
+    let password = pbe::pkcs12_passwords(password).swap_remove(0);
+    let digest = mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
+    yasna::construct_der(|store| {
+        store.write_sequence(|fields| {
+            fields.next().write_u8(3);
+            typed(fields.next(), DATA, &safe);
+            fields.next().write_sequence(|mac| {
+                mac.next().write_sequence(|info| {
+                    info.next().write_sequence(|algorithm| {
+                        algorithm.next().write_oid(&ObjectIdentifier::from_slice(SHA1));
+                        algorithm.next().write_null();
+                    });
+                    info.next().write_bytes(&digest);
+                });
+                mac.next().write_bytes(salt);
+                mac.next().write_i32(MAC_ITERATIONS);
+            });
+        });
+    })
 }
 
-#[derive(Default)]
-struct Bags {
-    keys: Vec<(Attributes, Option<Vec<u8>>)>,
-    certificates: Vec<(Attributes, CertificateDer<'static>)>,
+/// Reads all entries. Without a password the MAC is not verified, as in Java.
+pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
+    let (content, mac) = yasna::parse_ber(bytes, |store| {
+        store.read_sequence(|fields| {
+            let _version = fields.next().read_u8()?;
+            Ok((Typed::read(fields.next())?, fields.read_optional(MacData::read)?))
+        })
+    })?;
+    if content.oid() != DATA {
+        return Err(Fault::malformed("it is signed with a key instead of a password"));
+    }
+    let safe = content.octets()?;
+    if let (Some(mac), Some(password)) = (mac, passwords.store) {
+        mac.verify(&safe, password)?;
+    }
+    let mut bags = Bags::default();
+    for part in yasna::parse_ber(&safe, |parts| parts.collect_sequence_of(Typed::read))? {
+        let contents = match part.oid() {
+            DATA => part.octets()?,
+            ENCRYPTED_DATA => decrypt(&part.value, passwords.store)?,
+            _ => return Err(Fault::malformed("a part of it is encrypted with a key")),
+        };
+        for bag in yasna::parse_ber(&contents, |bags| bags.collect_sequence_of(Typed::read))? {
+            bags.add(bag, passwords)?;
+        }
+    }
+    Ok(bags.into_entries())
+}
+
+/// A value whose type an object identifier gives: a ContentInfo, SafeBag or CertBag.
+struct Typed {
+    oid: ObjectIdentifier,
+    value: Zeroizing<Vec<u8>>,
+    attributes: Attributes,
+}
+
+impl Typed {
+    fn read(reader: BERReader<'_, '_>) -> ASN1Result<Self> {
+        reader.read_sequence(|fields| {
+            Ok(Self {
+                oid: fields.next().read_oid()?,
+                value: fields.next().read_tagged(Tag::context(0), |it| it.read_der())?.into(),
+                attributes: fields.read_optional(Attributes::read)?.unwrap_or_default(),
+            })
+        })
+    }
+
+    fn oid(&self) -> &[u64] {
+        self.oid.components()
+    }
+
+    fn octets(&self) -> ASN1Result<Zeroizing<Vec<u8>>> {
+        yasna::parse_ber(&self.value, |it| it.read_bytes()).map(Zeroizing::new)
+    }
 }
 
 #[derive(Default)]
 struct Attributes {
     alias: String,
     key_id: Vec<u8>,
-    trusted: bool,
+    is_trusted: bool,
 }
 
-/// Reads all entries. Without a password the store is not checked, and what is encrypted in it cannot be read.
-pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
-    let mut store = Reader::new(bytes).sequence()?;
-    if store.number()? != 3 {
-        return Err(Malformed("it is no PKCS12 store of version 3").into());
+impl Attributes {
+    fn read(reader: BERReader<'_, '_>) -> ASN1Result<Self> {
+        let mut found = Self::default();
+        reader.read_set_of(|attribute| {
+            attribute.read_sequence(|fields| {
+                let oid = fields.next().read_oid()?;
+                fields.next().read_set_of(|value| {
+                    match oid.components().as_slice() {
+                        FRIENDLY_NAME => found.alias = value.read_bmp_string()?,
+                        LOCAL_KEY_ID => found.key_id = value.read_bytes()?,
+                        other => {
+                            value.read_der()?;
+                            found.is_trusted |= other == TRUSTED_KEY_USAGE;
+                        }
+                    }
+                    Ok(())
+                })
+            })
+        })?;
+        Ok(found)
     }
-    let mut content = store.sequence()?;
-    if content.expect(OID)? != DATA {
-        return Err(Malformed("it is signed with a key instead of a password").into());
-    }
-    let safe = Reader::new(content.expect(0xa0)?).expect(OCTET_STRING)?;
-    if let Some(password) = passwords.store
-        && !store.is_empty()
-    {
-        check(store.sequence()?, safe, password)?;
-    }
-    let mut bags = Bags::default();
-    let mut parts = Reader::new(safe).sequence()?;
-    while !parts.is_empty() {
-        let mut part = parts.sequence()?;
-        let kind = part.expect(OID)?;
-        let content = Reader::new(part.expect(0xa0)?);
-        match kind {
-            DATA => bags.read(content.clone().expect(OCTET_STRING)?, passwords)?,
-            ENCRYPTED_DATA => bags.read(&open(content, passwords)?, passwords)?,
-            _ => return Err(Malformed("a part of it is encrypted with a key").into()),
-        }
-    }
-    bags.entries(bytes.len())
 }
 
-/// Checks the code at the end of the store, which only the right password gives.
-fn check(mut mac: Reader<'_>, safe: &[u8], password: &str) -> Result<(), Fault> {
-    let mut expected = mac.sequence()?;
-    let hash = Reader::new(expected.expect(SEQUENCE)?).expect(OID)?;
-    let (hash, hmac): (&'static Algorithm, hmac::Algorithm) = match hash.strip_prefix(SHA2) {
-        Some([1]) => (&digest::SHA256, hmac::HMAC_SHA256),
-        Some([2]) => (&digest::SHA384, hmac::HMAC_SHA384),
-        Some([3]) => (&digest::SHA512, hmac::HMAC_SHA512),
-        None if hash == SHA1 => {
-            (&digest::SHA1_FOR_LEGACY_USE_ONLY, hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY)
-        }
-        _ => return Err(Malformed("its checksum has an unknown type").into()),
-    };
-    let expected = expected.expect(OCTET_STRING)?;
-    let salt = mac.expect(OCTET_STRING)?;
-    let count = pbe::count_or_one(&mut mac)?;
-    let key = pbe::derive(hash, Purpose::Mac, password, salt, count, hash.output_len())?;
-    hmac::verify(&hmac::Key::new(hmac, &key), safe, expected)
-        .map_err(|_| Fault::WrongPassword("store"))
+struct MacData {
+    algorithm: Algorithm,
+    digest: Vec<u8>,
+    salt: Vec<u8>,
+    iterations: u32,
 }
 
-fn open(mut data: Reader<'_>, passwords: Passwords<'_>) -> Result<Vec<u8>, Fault> {
-    let mut data = data.sequence()?;
-    data.number()?;
-    let mut content = data.sequence()?;
-    content.expect(OID)?;
-    let algorithm = content.expect(SEQUENCE)?;
-    let password = passwords.store.ok_or(Fault::NoPassword("store"))?;
-    pbe::open(algorithm, content.expect(0x80)?, password, "store")
+impl MacData {
+    fn read(reader: BERReader<'_, '_>) -> ASN1Result<Self> {
+        reader.read_sequence(|fields| {
+            let (algorithm, digest) = fields
+                .next()
+                .read_sequence(|it| Ok((Algorithm::read(it.next())?, it.next().read_bytes()?)))?;
+            let salt = fields.next().read_bytes()?;
+            let iterations = fields.read_optional(|it| it.read_u32())?.unwrap_or(1);
+            Ok(Self { algorithm, digest, salt, iterations })
+        })
+    }
+
+    fn verify(&self, safe: &[u8], password: &str) -> Result<(), Fault> {
+        let mac = match self.algorithm.oid.components().as_slice() {
+            SHA1 => mac::<Sha1>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 1] => mac::<Sha256>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 2] => mac::<Sha384>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 3] => mac::<Sha512>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 4] => mac::<Sha224>,
+            _ => return Err(pbe::unsupported("its MAC algorithm")),
+        };
+        let iterations = pbe::iterations(self.iterations)?;
+        let passwords = pbe::pkcs12_passwords(password);
+        let is_right =
+            passwords.iter().any(|it| mac(it, &self.salt, iterations, safe) == self.digest);
+        if is_right { Ok(()) } else { Err(Fault::WrongPassword("store")) }
+    }
+}
+
+fn mac<D>(password: &[u8], salt: &[u8], iterations: i32, data: &[u8]) -> Vec<u8>
+where
+    D: Digest + FixedOutputReset + BlockSizeUser,
+{
+    let len = <D as Digest>::output_size();
+    let key =
+        Zeroizing::new(kdf::derive_key::<D>(password, salt, Pkcs12KeyType::Mac, iterations, len));
+    let mac = SimpleHmac::<D>::new_from_slice(&key).expect("HMAC takes keys of any length");
+    mac.chain_update(data).finalize().into_bytes().to_vec()
+}
+
+/// Decrypts an EncryptedData. Without a password the empty one is tried.
+fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    let (algorithm, data) = yasna::parse_ber(data, |data| {
+        data.read_sequence(|fields| {
+            let _version = fields.next().read_u8()?;
+            fields.next().read_sequence(|content| {
+                let _type = content.next().read_oid()?;
+                let algorithm = Algorithm::read(content.next())?;
+                let data =
+                    content.next().read_tagged_implicit(Tag::context(0), |it| it.read_bytes());
+                Ok((algorithm, data?))
+            })
+        })
+    })?;
+    match algorithm.decrypt(&data, password.unwrap_or_default(), "store") {
+        Err(Fault::WrongPassword(what)) if password.is_none() => Err(Fault::NoPassword(what)),
+        decrypted => decrypted,
+    }
+}
+
+#[derive(Default)]
+struct Bags {
+    keys: Vec<(Attributes, Option<PKey<Private>>)>,
+    certificates: Vec<(Attributes, X509)>,
 }
 
 impl Bags {
-    fn read(&mut self, contents: &[u8], passwords: Passwords<'_>) -> Result<(), Fault> {
-        let mut bags = Reader::new(contents).sequence()?;
-        while !bags.is_empty() {
-            let mut bag = bags.sequence()?;
-            let kind = bag.expect(OID)?;
-            let value = bag.expect(0xa0)?;
-            let attributes = bag.optional(SET)?.map(Attributes::parse).transpose()?;
-            let attributes = attributes.unwrap_or_default();
-            match kind.strip_prefix(BAG) {
-                Some([1]) => self.keys.push((attributes, Some(value.to_vec()))),
-                Some([2]) => {
-                    let password = passwords.key();
-                    let key =
-                        password.map(|password| pbe::open_key(value, password)).transpose()?;
-                    self.keys.push((attributes, key));
-                }
-                Some([3]) => {
-                    let mut value = Reader::new(value).sequence()?;
-                    if value.expect(OID)? == X509 {
-                        let certificate = Reader::new(value.expect(0xa0)?).expect(OCTET_STRING)?;
-                        self.certificates.push((attributes, certificate.to_vec().into()));
-                    }
-                }
-                // Revocation lists and secrets, which Java's stores may have too.
-                _ => {}
+    fn add(&mut self, bag: Typed, passwords: Passwords<'_>) -> Result<(), Fault> {
+        match bag.oid() {
+            KEY_BAG => {
+                let key = passwords.opens_keys.then(|| store::parse_key(&bag.value));
+                self.keys.push((bag.attributes, key.transpose()?));
             }
+            ENCRYPTED_KEY_BAG => {
+                let key = passwords.key().map(|password| pbe::decrypt_key(&bag.value, password));
+                self.keys.push((bag.attributes, key.transpose()?));
+            }
+            CERTIFICATE_BAG => {
+                let value = yasna::parse_ber(&bag.value, Typed::read)?;
+                if value.oid() == X509_CERTIFICATE {
+                    let certificate = store::parse_certificate(&value.octets()?)?;
+                    self.certificates.push((bag.attributes, certificate));
+                }
+            }
+            // CRLs and secrets, which Kafka does not use either.
+            _ => {}
         }
         Ok(())
     }
 
-    /// The entries of a store with so many bytes.
-    fn entries(self, len: usize) -> Result<Vec<Entry>, Fault> {
+    fn into_entries(self) -> Vec<Entry> {
         let Self { keys, certificates } = self;
-        let by_subject = by_subject(certificates.iter().map(|(_, found)| found));
-        let by_key = certificates.iter().rev().map(|(of, found)| (of.key_id.as_slice(), found));
-        let by_key: BTreeMap<_, _> = by_key.collect();
+        // Reversed, so that the first of a name or id wins, as in Java.
+        let all = certificates.iter().rev();
+        let by_subject = all.clone().map(|(_, it)| (encoded(it.subject_name()), it)).collect();
+        let by_key: BTreeMap<_, _> = all.map(|(of, it)| (of.key_id.as_slice(), it)).collect();
         let first = certificates.first().map(|(_, found)| found);
         let mut entries = Vec::new();
-        let mut room = len.saturating_mul(COPIES_MAX);
         for (attributes, key) in keys {
-            let own = by_key.get(attributes.key_id.as_slice()).copied().or(first).cloned();
+            let own = by_key.get(attributes.key_id.as_slice()).copied().or(first);
             let chain = own.map(|own| chain_from(own, &by_subject)).unwrap_or_default();
-            let copied = chain.iter().map(|one| one.len()).sum();
-            let too_many = Malformed("it has too many keys for so long a chain");
-            room = room.checked_sub(copied).ok_or(too_many)?;
-            let key = key.map(|key| PrivatePkcs8KeyDer::from(key).into());
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
         // openssl marks no certificate as trusted. A store of nothing but certificates can only be meant so.
-        let unmarked = entries.is_empty() && !certificates.iter().any(|(of, _)| of.trusted);
-        for (attributes, found) in certificates {
-            if attributes.trusted || unmarked {
-                let alias = attributes.alias;
-                entries.push(Entry { alias, chain: vec![found], key: None });
-            }
-        }
-        Ok(entries)
+        let unmarked = entries.is_empty() && !certificates.iter().any(|(of, _)| of.is_trusted);
+        let trusted = certificates.into_iter().filter(|(of, _)| of.is_trusted || unmarked);
+        entries.extend(trusted.map(|(of, it)| Entry {
+            alias: of.alias,
+            chain: vec![it],
+            key: None,
+        }));
+        entries
     }
 }
 
-impl Attributes {
-    fn parse(set: &[u8]) -> der::Result<Self> {
-        let mut found = Self::default();
-        let mut all = Reader::new(set);
-        while !all.is_empty() {
-            let mut attribute = all.sequence()?;
-            let kind = attribute.expect(OID)?;
-            let mut values = Reader::new(attribute.expect(SET)?);
-            match kind {
-                TRUSTED => found.trusted = true,
-                LOCAL_KEY_ID => found.key_id = values.any()?.content.to_vec(),
-                FRIENDLY_NAME => {
-                    let (units, _) = values.any()?.content.as_chunks::<2>();
-                    let units: Vec<u16> =
-                        units.iter().map(|unit| u16::from_be_bytes(*unit)).collect();
-                    found.alias = String::from_utf16_lossy(&units);
-                }
-                _ => {}
-            }
+fn encoded(name: &X509NameRef) -> Option<Vec<u8>> {
+    name.to_der().ok()
+}
+
+/// A certificate followed by its issuers, up to a self-issued one, as Java orders them.
+fn chain_from(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
+    let (mut chain, mut last) = (vec![first.clone()], first);
+    while chain.len() < CHAIN_MAX && encoded(last.issuer_name()) != encoded(last.subject_name()) {
+        match by_subject.get(&encoded(last.issuer_name())) {
+            Some(issuer) if !chain.contains(issuer) => last = issuer,
+            _ => break,
         }
-        Ok(found)
+        chain.push(last.clone());
     }
+    chain
 }

@@ -2,21 +2,22 @@
 //!
 //! Nothing here watches files: the caller says when to look again.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_types::WallTime;
 use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::certificate::{Certificate, CertificateFacts, certificate_facts};
+use crate::certificate::{CertificateFacts, alternative_names, certificate_facts, subject};
 use crate::config::{self, Curves};
+use crate::crl::Crl;
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
 use crate::store::{Identity, Stores};
-use crate::trust::is_for_host;
+use crate::trust;
 
 /// The current configuration of a listener.
 pub type ServerTls = Reloadable<ServerConfig>;
@@ -97,8 +98,23 @@ impl<C> Reloadable<C> {
     pub fn is_for_host(&self, host: &str) -> bool {
         let loaded = self.loaded.lock();
         let Some(identity) = &loaded.1.identity else { return false };
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let Ok(host) = ServerName::try_from(host) else { return false };
         let mut owned = identity.keys.iter().filter_map(|key| key.cert.first());
-        owned.all(|own| is_for_host(own, host))
+        owned.all(|own| trust::parse(own).and_then(|own| trust::check_host(&own, &host)).is_ok())
+    }
+
+    /// Checks that no own certificate has expired.
+    ///
+    /// # Errors
+    /// One has.
+    pub fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
+        self.loaded.lock().1.identity.as_ref().map_or(Ok(()), |identity| identity.check_expiry(now))
+    }
+
+    /// The CRLs of [`TlsSettings::crl_file`] that are in use.
+    pub fn crls(&self) -> Arc<[Crl]> {
+        self.loaded.lock().1.crls.clone().unwrap_or_default()
     }
 
     /// Reads the same files again. Returns whether anything has changed.
@@ -149,6 +165,7 @@ impl<C> Reloadable<C> {
     ) -> Result<Option<Configs<C>>, TlsError> {
         let same = loaded.0 == *settings
             && loaded.1.trusted == stores.trusted
+            && loaded.1.crls == stores.crls
             && loaded.1.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);
         if same {
@@ -199,21 +216,14 @@ fn same_owner(settings: &TlsSettings, old: &Identity, new: &Identity) -> Result<
         identity.entries.iter().filter_map(|(_, chain)| chain.first().cloned()).collect()
     };
     for (before, after) in firsts(old).iter().zip(&firsts(new)) {
-        let (Ok(before), Ok(after)) = (Certificate::parse(before), Certificate::parse(after))
-        else {
-            return refuse("a certificate is damaged".to_owned());
-        };
-        let (was, is) = (before.name(), after.name());
+        let (was, is) = (subject(before), subject(after));
         if !settings.allow_dn_changes && !was.eq_ignore_ascii_case(&is) {
             return refuse(format!(
                 "it is for {is} instead of {was}, and ssl.allow.dn.changes is false"
             ));
         }
-        let names = |parsed: &Certificate<'_>| -> BTreeSet<Vec<u8>> {
-            let names = parsed.alternative_names().unwrap_or_default();
-            names.into_iter().map(<[u8]>::to_vec).collect()
-        };
-        if !settings.allow_san_changes && !names(&after).is_superset(&names(&before)) {
+        let names = alternative_names(after).zip(alternative_names(before));
+        if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
             let reason = "it lacks alternative names of the certificate in use, and ssl.allow.san.changes is false";
             return refuse(reason.to_owned());
         }

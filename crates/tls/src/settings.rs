@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ottla_types::Secret;
 
 use crate::error::TlsError;
+use crate::revocation::CrlFetcher;
 
 /// What Kafka's `ssl.*` settings say. The defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +45,11 @@ pub struct TlsSettings {
     pub allow_dn_changes: bool,
     /// `ssl.allow.san.changes`: the same for alternative names that are no longer in the certificate.
     pub allow_san_changes: bool,
+    /// `ottla.ssl.crl.location`: a file with certificate revocation lists, in PEM or DER. With this or [`Self::crl_fetcher`], a
+    /// peer's certificate and its intermediate CAs each need a current CRL that does not list them.
+    pub crl_file: Option<PathBuf>,
+    /// Gets the CRLs that certificates name as their distribution points.
+    pub crl_fetcher: Option<CrlFetcher>,
 }
 
 impl Default for TlsSettings {
@@ -65,6 +71,8 @@ impl Default for TlsSettings {
             verify_host: true,
             allow_dn_changes: false,
             allow_san_changes: false,
+            crl_file: None,
+            crl_fetcher: None,
         }
     }
 }
@@ -125,6 +133,10 @@ impl std::str::FromStr for ClientAuth {
 }
 
 impl TlsSettings {
+    pub(crate) fn checks_revocation(&self) -> bool {
+        self.crl_file.is_some() || self.crl_fetcher.is_some()
+    }
+
     /// Refuses what Kafka refuses: settings that only make sense with others, or never together.
     pub(crate) fn check_stores(&self) -> Result<(), TlsError> {
         let pem = |kind| kind == StoreType::Pem;

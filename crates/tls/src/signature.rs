@@ -1,12 +1,14 @@
 //! Signatures of JWTs (RFC 7518), with a private key in any form of PEM that a key store may have.
 
+use openssl::ecdsa::EcdsaSig;
+use openssl::error::ErrorStack;
 use ottla_types::Secret;
 use rustls::SignatureScheme;
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::sign::SigningKey as _;
 
-use crate::der::{self, INTEGER, Reader};
 use crate::error::{Fault, TlsError};
 use crate::pem;
+use crate::scheme::PrivateKey;
 
 /// The algorithms with which Kafka's clients sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,15 +49,12 @@ impl JwtAlgorithm {
         let key = key.map_err(|fault| fault.at(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
         let (scheme, wanted) = match self {
-            Self::Rs256 => (SignatureScheme::RSA_PKCS1_SHA256, "RSA with 2048 to 4096 bits"),
-            Self::Es256 => (
-                SignatureScheme::ECDSA_NISTP256_SHA256,
-                "EC on P-256 that includes its public key, which Java leaves out",
-            ),
+            Self::Rs256 => (SignatureScheme::RSA_PKCS1_SHA256, "RSA with at least 2048 bits"),
+            Self::Es256 => (SignatureScheme::ECDSA_NISTP256_SHA256, "EC on P-256"),
         };
         let unfit =
             || Fault::Malformed(format!("{} needs a key of {wanted}", self.name())).at(place);
-        let signer = any_supported_type(&key).ok().and_then(|key| key.choose_scheme(&[scheme]));
+        let signer = PrivateKey::new(key).and_then(|key| key.choose_scheme(&[scheme]));
         let signature = signer.and_then(|signer| signer.sign(message).ok()).ok_or_else(unfit)?;
         match self {
             Self::Rs256 => Ok(signature),
@@ -65,20 +64,15 @@ impl JwtAlgorithm {
 }
 
 /// TLS writes the two numbers of ECDSA in DER, a JWT as 32 bytes each.
-fn fixed_width(signature: &[u8]) -> der::Result<Vec<u8>> {
-    let mut numbers = Reader::new(signature).sequence()?;
-    let mut both = vec![0; 64];
-    for half in both.chunks_mut(32) {
-        let digits = numbers.expect(INTEGER)?;
-        half.iter_mut().rev().zip(digits.iter().rev()).for_each(|(to, digit)| *to = *digit);
-    }
-    Ok(both)
+fn fixed_width(signature: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+    let signature = EcdsaSig::from_der(signature)?;
+    Ok([signature.r().to_vec_padded(32)?, signature.s().to_vec_padded(32)?].concat())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::der::{SEQUENCE, encode};
+    use crate::test_der::{INTEGER, SEQUENCE, encode};
 
     #[test]
     fn short_numbers_are_padded_and_signs_are_dropped() {
@@ -92,6 +86,6 @@ mod tests {
         let key = include_str!("../tests/stores/self-signed.pem").into();
         assert_eq!(JwtAlgorithm::Es256.sign(b"m", &key, None, "k").unwrap().len(), 64);
         let error = JwtAlgorithm::Rs256.sign(b"m", &key, None, "k").unwrap_err().to_string();
-        assert_eq!(error, "k cannot be used: RS256 needs a key of RSA with 2048 to 4096 bits");
+        assert_eq!(error, "k cannot be used: RS256 needs a key of RSA with at least 2048 bits");
     }
 }

@@ -3,14 +3,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use openssl::pkey::{PKey, Private};
+use openssl::x509::X509;
 use ottla_types::{Secret, WallTime};
-use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
+use zeroize::Zeroizing;
 
-use crate::certificate::Certificate;
-use crate::der::{self, BIT_STRING, INTEGER, OCTET_STRING, OID, Reader, SEQUENCE, encode};
+use crate::certificate::{certificate_facts, subject};
+use crate::crl::Crl;
 use crate::error::{Fault, TlsError};
+use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::settings::{StoreType, TlsSettings};
 use crate::{jks, pem, pkcs12};
 
@@ -18,9 +20,9 @@ use crate::{jks, pem, pkcs12};
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) alias: String,
-    pub(crate) chain: Vec<CertificateDer<'static>>,
+    pub(crate) chain: Vec<X509>,
     /// None for a certificate alone, and in a trust store, whose keys are not opened.
-    pub(crate) key: Option<PrivateKeyDer<'static>>,
+    pub(crate) key: Option<PKey<Private>>,
 }
 
 /// What opens a store, and the keys in it.
@@ -41,31 +43,36 @@ impl<'a> Passwords<'a> {
 /// The stores of some settings. The private keys are not kept here.
 pub(crate) struct Stores {
     pub(crate) identity: Option<Identity>,
-    pub(crate) trusted: Option<Vec<CertificateDer<'static>>>,
+    pub(crate) trusted: Option<Vec<X509>>,
+    pub(crate) crls: Option<Arc<[Crl]>>,
 }
 
 /// What a node shows to its peers.
 pub(crate) struct Identity {
     pub(crate) place: String,
     /// Aliases and chains of all entries.
-    pub(crate) entries: Vec<(String, Vec<CertificateDer<'static>>)>,
+    pub(crate) entries: Vec<(String, Vec<X509>)>,
     pub(crate) keys: Vec<Arc<CertifiedKey>>,
 }
 
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        Ok(Self { identity: identity(settings)?, trusted: trusted(settings)? })
+        let crls = settings.crl_file.as_ref().map(|path| {
+            let place = format!("CRL file {}", path.display());
+            Crl::parse_all(&read(path, &place)?, &place).map(Arc::from)
+        });
+        let crls = crls.transpose()?;
+        Ok(Self { identity: identity(settings)?, trusted: trusted(settings)?, crls })
     }
 }
 
 fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
-    let expose = |secret: &'_ Option<Secret>| secret.as_ref().map(|s| s.expose().to_owned());
-    let key_password = expose(&settings.key_password);
+    let key_password = settings.key_password.as_ref().map(Secret::expose);
     let (place, entries) = match (&settings.key, &settings.certificate_chain, &settings.key_store) {
         (Some(key), Some(chain), _) => {
             let place = "ssl.keystore.key".to_owned();
-            let entries = pem_identity(key.expose(), chain.expose(), key_password.as_deref());
+            let entries = pem_identity(key.expose(), chain.expose(), key_password);
             (place, entries)
         }
         (_, _, Some(path)) => {
@@ -73,11 +80,10 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
             let bytes = read(path, &place)?;
             let entries = if settings.key_store_type == StoreType::Pem {
                 let text = String::from_utf8_lossy(&bytes);
-                pem_identity(&text, &text, key_password.as_deref())
+                pem_identity(&text, &text, key_password)
             } else {
-                let store = expose(&settings.key_store_password);
-                let (store, key) = (store.as_deref(), key_password.as_deref());
-                binary(&bytes, Passwords { store, key, opens_keys: true })
+                let store = settings.key_store_password.as_ref().map(Secret::expose);
+                binary(&bytes, Passwords { store, key: key_password, opens_keys: true })
             };
             (place, entries)
         }
@@ -95,7 +101,7 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     Ok(Some(Identity { place, entries, keys }))
 }
 
-fn trusted(settings: &TlsSettings) -> Result<Option<Vec<CertificateDer<'static>>>, TlsError> {
+fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
     let (place, found) = match (&settings.trust_certificates, &settings.trust_store) {
         (Some(text), _) => {
             ("ssl.truststore.certificates".to_owned(), pem::certificates(text.expose()))
@@ -117,12 +123,9 @@ fn trusted(settings: &TlsSettings) -> Result<Option<Vec<CertificateDer<'static>>
         _ => return Ok(None),
     };
     let found: Vec<_> = found.map_err(|fault| fault.at(&place))?;
-    if found.is_empty() {
+    // Kafka loads an empty JKS or PKCS12 store, which trusts nothing.
+    if found.is_empty() && settings.trust_store_type == StoreType::Pem {
         return Err(TlsError::NoCertificate { place, trusted: true });
-    }
-    if found.iter().any(|found| Certificate::parse(found).is_err()) {
-        let reason = "one of its certificates is damaged".to_owned();
-        return Err(TlsError::Malformed { place, reason });
     }
     Ok(Some(found))
 }
@@ -136,12 +139,14 @@ pub fn trust_store(certificate: &str, password: &Secret, salt: &[u8]) -> Result<
     let place = "the certificate";
     let found = pem::certificates(certificate).map_err(|fault| fault.at(place))?;
     let none = || TlsError::NoCertificate { place: place.to_owned(), trusted: true };
-    let own = found.first().ok_or_else(none)?;
-    pkcs12::trust_store(own, "ca", password.expose(), salt).map_err(|fault| fault.at(place))
+    let own = found.first().and_then(|own| own.to_der().ok()).ok_or_else(none)?;
+    Ok(pkcs12::trust_store(&own, "ca", password.expose(), salt))
 }
 
-fn read(path: &Path, place: &str) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::Unreadable { place: place.to_owned(), source })
+fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
+    std::fs::read(path)
+        .map(Zeroizing::new)
+        .map_err(|source| TlsError::Unreadable { place: place.to_owned(), source })
 }
 
 /// JKS or PKCS12, whichever it is: Java does not insist on the configured type either.
@@ -151,9 +156,13 @@ fn binary(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
             "it is a JCEKS store; `keytool -importkeystore -deststoretype PKCS12` converts it"
                 .to_owned(),
         )),
-        [b'-', b'-', ..] => Err(Fault::Malformed("it is PEM; set its type to PEM".to_owned())),
         _ if bytes.starts_with(&jks::MAGIC) => jks::parse(bytes, passwords),
-        _ => pkcs12::parse(bytes, passwords),
+        // An ASN.1 SEQUENCE.
+        [0x30, ..] => pkcs12::parse(bytes, passwords),
+        _ if String::from_utf8_lossy(bytes).contains("-----BEGIN ") => {
+            Err(Fault::malformed("it is PEM; set its type to PEM"))
+        }
+        _ => Err(Fault::malformed("it is neither JKS nor PKCS12")),
     }
 }
 
@@ -163,77 +172,41 @@ fn pem_identity(key: &str, chain: &str, password: Option<&str>) -> Result<Vec<En
     Ok(vec![Entry { alias: "kafka".to_owned(), chain, key: Some(key) }])
 }
 
-/// Joins a key with its chain, if they belong together.
-fn certified(
-    chain: &[CertificateDer<'static>],
-    key: &PrivateKeyDer<'static>,
-    place: &str,
-) -> Result<Arc<CertifiedKey>, TlsError> {
-    let place = || place.to_owned();
-    let malformed =
-        |reason: &str| TlsError::Malformed { place: place(), reason: reason.to_owned() };
-    let own =
-        chain.first().ok_or_else(|| TlsError::NoCertificate { place: place(), trusted: false })?;
-    let own = Certificate::parse(own).map_err(|_| malformed("its certificate is damaged"))?;
-    let does_not_fit = || TlsError::KeyDoesNotFit { place: place(), name: own.name() };
-    let signing = match with_public_key(key, own.key.bits) {
-        // Made from both, so it is only accepted if they fit.
-        Some(completed) => any_supported_type(&completed).map_err(|_| does_not_fit())?,
-        None => any_supported_type(key).map_err(|_| {
-            malformed("its private key is none of RSA with 2048 to 4096 bits, EC with P-256 or P-384, and Ed25519")
-        })?,
-    };
-    if let Some(public) = signing.public_key()
-        && !public.ends_with(own.key.bits)
-    {
-        return Err(does_not_fit());
-    }
-    Ok(Arc::new(CertifiedKey::new(chain.to_vec(), signing)))
+pub(crate) fn parse_certificate(der: &[u8]) -> Result<X509, Fault> {
+    X509::from_der(der).map_err(|_| Fault::malformed("one of its certificates is corrupt"))
 }
 
-/// Java leaves the public key out of the private keys that it stores for elliptic curves, and `ring` wants it there. The
-/// certificate has it. None for all other keys.
-fn with_public_key(key: &PrivateKeyDer<'_>, public: &[u8]) -> Option<PrivateKeyDer<'static>> {
-    const ELLIPTIC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
-    let PrivateKeyDer::Pkcs8(key) = key else { return None };
-    let parse = || -> der::Result<_> {
-        let mut outer = Reader::new(key.secret_pkcs8_der()).sequence()?;
-        outer.number()?;
-        let algorithm = outer.any()?;
-        let elliptic = Reader::new(algorithm.content).expect(OID)? == ELLIPTIC;
-        let mut inner = Reader::new(outer.expect(OCTET_STRING)?);
-        if !elliptic {
-            return Ok(None);
-        }
-        let mut inner = inner.sequence()?;
-        inner.number()?;
-        let secret = inner.expect(OCTET_STRING)?;
-        inner.optional(0xa0)?;
-        Ok(inner.is_empty().then_some((algorithm.whole, secret)))
-    };
-    let (algorithm, secret) = parse().ok().flatten()?;
-    // Old versions of Java also leave out leading zeros.
-    let zeros = vec![0; (public.len() / 2).saturating_sub(secret.len())];
-    let secret = encode(OCTET_STRING, &[&zeros, secret]);
-    let public = encode(0xa1, &[&encode(BIT_STRING, &[&[0], public])]);
-    let inner = encode(SEQUENCE, &[&encode(INTEGER, &[&[1]]), &secret, &public]);
-    let whole =
-        encode(SEQUENCE, &[&encode(INTEGER, &[&[0]]), algorithm, &encode(OCTET_STRING, &[&inner])]);
-    Some(PrivatePkcs8KeyDer::from(whole).into())
+/// Reads PKCS #8, PKCS #1 or SEC 1.
+pub(crate) fn parse_key(der: &[u8]) -> Result<PKey<Private>, Fault> {
+    PKey::private_key_from_der(der).map_err(|_| Fault::malformed("its private key is corrupt"))
+}
+
+/// Joins a key with its chain, if they belong together.
+fn certified(
+    chain: &[X509],
+    key: &PKey<Private>,
+    place: &str,
+) -> Result<Arc<CertifiedKey>, TlsError> {
+    let no_certificate = || TlsError::NoCertificate { place: place.to_owned(), trusted: false };
+    let own = chain.first().ok_or_else(no_certificate)?;
+    if !own.public_key().is_ok_and(|public| public.public_eq(key)) {
+        return Err(TlsError::KeyDoesNotFit { place: place.to_owned(), name: subject(own) });
+    }
+    let unsupported = || Fault::Malformed(format!("its private key is none of {SUPPORTED_KEYS}"));
+    let key = PrivateKey::new(key.clone()).ok_or_else(|| unsupported().at(place))?;
+    let chain = chain.iter().map(|it| it.to_der().map(Into::into)).collect::<Result<_, _>>();
+    let chain =
+        chain.map_err(|_| Fault::malformed("one of its certificates is corrupt").at(place))?;
+    Ok(Arc::new(CertifiedKey::new(chain, Arc::new(key))))
 }
 
 impl Identity {
     /// Fails if the certificate that peers see has expired.
     pub(crate) fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
-        for own in self.keys.iter().filter_map(|key| key.cert.first()) {
-            if let Ok(parsed) = Certificate::parse(own)
-                && parsed.expires < now
-            {
-                let (place, name, expired) = (self.place.clone(), parsed.name(), parsed.expires);
-                return Err(TlsError::Expired { place, name, expired, now });
-            }
-        }
-        Ok(())
+        let mut all = self.keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));
+        let Some(own) = all.find(|own| own.expires < now) else { return Ok(()) };
+        let (place, name, expired) = (self.place.clone(), own.name, own.expires);
+        Err(TlsError::Expired { place, name, expired, now })
     }
 }
 

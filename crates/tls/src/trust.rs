@@ -1,320 +1,232 @@
-//! Whether a peer's certificate is trusted, as Java decides it.
-//!
-//! The chain is checked by rustls's webpki. Three things that Java accepts and webpki does not are in use with Kafka, and
-//! are decided here: a certificate that is itself in the trust store, a certificate of version 1 (what `openssl x509 -req`
-//! makes), and a host that is only in the common name. Revocation is not checked, as by default in Java.
+//! Decides whether a peer's certificate is trusted. OpenSSL validates the path and the host name; the policy is Java's.
 
-use std::sync::Arc;
+use std::ffi::c_int;
+use std::net::IpAddr;
+use std::sync::OnceLock;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature,
-    verify_tls13_signature_with_raw_key,
+use openssl::error::ErrorStack;
+use openssl::stack::Stack;
+use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags, X509VerifyParam};
+use openssl::x509::{
+    X509, X509ExtendedKeyUsage, X509KeyUsage, X509NameRef, X509Ref, X509StoreContext,
+    X509VerifyResult,
 };
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::certificate::{Certificate, PublicKey};
-use crate::name;
+use crate::anchor::anchor;
+use crate::certificate::{self, subject, wall_time};
+use crate::error::rejection;
+use crate::extensions::{Extensions, NETSCAPE_CERT_TYPE};
+use crate::revocation::Revocation;
+use crate::scheme::{self, SUPPORTED_KEYS};
 
-/// Names of trusted issuers that a client is told of, in bytes; Java rejects handshake messages above 32 KiB.
-const HINTS_MAX: usize = 30_000;
+/// The longest chain that a peer may send, as in Java.
+pub(crate) const CHAIN_MAX: usize = 10;
 
-/// The certificates that are trusted.
+/// OpenSSL's security level 2 demands 112 bits: no RSA below 2048 bits and no signature with SHA-1.
+const SECURITY_LEVEL: c_int = 2;
+
+/// Results of `X509_verify_cert`, from `x509_vfy.h`.
+const NOT_YET_VALID: c_int = 9;
+const EXPIRED: c_int = 10;
+const NO_ISSUER: [c_int; 5] = [2, 18, 19, 20, 21];
+const TOO_WEAK: [c_int; 3] = [66, 67, 68];
+
+/// The first byte of an encoded alternative name that is a DNS name.
+const DNS_NAME_TAG: u8 = 0x82;
+
+/// The side of the connection that a certificate authenticates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Client,
+    Server,
+}
+
+/// A trust store with its revocation checks.
 #[derive(Debug)]
 pub(crate) struct Trust {
-    /// All, each of which is trusted itself.
-    certificates: Vec<CertificateDer<'static>>,
-    /// Those that may vouch for others. Otherwise each client whose own certificate is trusted could make more.
-    authorities: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
+    /// Each with its anchor, which is built at first use: a system's store has 150, and a client needs one.
+    trusted: Vec<(X509, OnceLock<Option<X509>>)>,
+    revocation: Revocation,
 }
 
 impl Trust {
-    pub(crate) fn new(
-        certificates: Vec<CertificateDer<'static>>,
-        provider: &CryptoProvider,
-    ) -> Self {
-        let is_authority = |der: &CertificateDer<'_>| {
-            Certificate::parse(der).and_then(|parsed| parsed.is_authority()).unwrap_or(false)
-        };
-        let authorities: Vec<_> =
-            certificates.iter().filter(|der| is_authority(der)).cloned().collect();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities.iter().cloned());
-        let algorithms = provider.signature_verification_algorithms;
-        Self { certificates, authorities, roots: Arc::new(roots), algorithms }
+    pub(crate) fn new(certificates: Vec<X509>, revocation: Revocation) -> Self {
+        let trusted = certificates.into_iter().map(|it| (it, OnceLock::new())).collect();
+        Self { trusted, revocation }
     }
 
-    fn check(
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = &X509> {
+        self.trusted.iter().map(|(certificate, _)| certificate)
+    }
+
+    /// Verifies everything but the host name. Returns the parsed certificate.
+    pub(crate) fn verify(
         &self,
         own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
         now: UnixTime,
-        by_chain: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        if self.certificates.iter().any(|trusted| trusted == own) {
-            return Ok(());
+    ) -> Result<X509, CertificateError> {
+        if intermediates.len() >= CHAIN_MAX {
+            return Err(rejection(format!("the chain has more than {CHAIN_MAX} certificates")));
         }
-        match parse(own)? {
-            parsed if parsed.version < 3 => self.check_old(&parsed, now),
-            _ => by_chain(),
+        let own = parse(own)?;
+        if !own.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
+            return Err(rejected(&own, &format!("its key is none of {SUPPORTED_KEYS}")));
         }
+        // As in Java, a trusted certificate needs no issuer and does not expire.
+        if self.certificates().any(|trusted| *trusted == own) {
+            self.revocation.check_trusted(&own)?;
+            return Ok(own);
+        }
+        let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let path = self.build_path(&own, &intermediates, now)?;
+        check_usage(&own, role).map_err(|reason| rejected(&own, reason))?;
+        self.revocation.check_path(&path, now)?;
+        Ok(own)
     }
 
-    /// Certificates before version 3 say nothing of their use, so only one that a trusted authority has signed itself is
-    /// accepted.
-    fn check_old(&self, own: &Certificate<'_>, now: UnixTime) -> Result<(), Error> {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if own.expires.as_millis() / 1000 < now {
-            return Err(CertificateError::Expired.into());
-        }
-        if now < own.begins.as_millis() / 1000 {
-            return Err(CertificateError::NotValidYet.into());
-        }
-        let signed_by = |issuer: &CertificateDer<'_>| {
-            let Ok(issuer) = Certificate::parse(issuer) else { return false };
-            let signs = |key: PublicKey<'_>| {
-                self.algorithms.all.iter().any(|algorithm| {
-                    algorithm.public_key_alg_id().as_ref() == key.algorithm
-                        && algorithm.signature_alg_id().as_ref() == own.signature_algorithm
-                        && algorithm.verify_signature(key.bits, own.signed, own.signature).is_ok()
-                })
-            };
-            issuer.subject == own.issuer && !issuer.constrains_names() && signs(issuer.key)
-        };
-        if self.authorities.iter().any(signed_by) {
-            return Ok(());
-        }
-        Err(CertificateError::UnknownIssuer.into())
-    }
-
-    /// As [`ServerCertVerifier::verify_server_cert`], without the name.
-    pub(crate) fn check_server(
+    /// The validated path from `own` to an anchor. Each anchor is tried alone, because OpenSSL tries only the first of a
+    /// name, and during a CA rotation two often have the same.
+    fn build_path(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        own: &X509,
+        intermediates: &[X509],
         now: UnixTime,
-    ) -> Result<(), Error> {
-        self.check(own, now, || {
-            let parsed = ParsedCertificate::try_from(own)?;
-            let algorithms = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, others, now, algorithms)
-        })
-    }
-
-    fn signature_12(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let parsed = parse(own)?;
-        if parsed.version >= 3 {
-            return verify_tls12_signature(message, own, signed, &self.algorithms);
+    ) -> Result<Vec<X509>, CertificateError> {
+        let is_named = |trusted: &X509| {
+            let mut sent = [own].into_iter().chain(intermediates);
+            sent.any(|it| is_same_name(it.issuer_name(), trusted.subject_name()))
+        };
+        let named = self.trusted.iter().filter(|(trusted, _)| is_named(trusted));
+        let anchors = named.filter_map(|(it, built)| built.get_or_init(|| anchor(it)).as_ref());
+        let mut error = CertificateError::UnknownIssuer;
+        for anchor in anchors {
+            let outcome = validate(own, intermediates, anchor, |parameters| {
+                parameters.set_time(now.as_secs().try_into().unwrap_or_default());
+                parameters.set_auth_level(SECURITY_LEVEL);
+                parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
+            });
+            match outcome.map_err(|error| rejected(own, &error.to_string()))? {
+                Ok(path) => return Ok(path),
+                Err((result, _)) if NO_ISSUER.contains(&result.as_raw()) => {}
+                Err((result, culprit)) => error = explain(result, &culprit, now),
+            }
         }
-        let mapping = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let valid = mapping.is_some_and(|(_, algorithms)| {
-            algorithms.iter().any(|algorithm| {
-                algorithm.public_key_alg_id().as_ref() == parsed.key.algorithm
-                    && algorithm
-                        .verify_signature(parsed.key.bits, message, signed.signature())
-                        .is_ok()
-            })
+        Err(error)
+    }
+}
+
+/// The validated path, or OpenSSL's reason with the certificate that it is about.
+type Validation = Result<Vec<X509>, (X509VerifyResult, X509)>;
+
+fn validate(
+    own: &X509Ref,
+    intermediates: &[X509],
+    anchor: &X509Ref,
+    configure: impl FnOnce(&mut X509VerifyParam) -> Result<(), ErrorStack>,
+) -> Result<Validation, ErrorStack> {
+    let mut parameters = X509VerifyParam::new()?;
+    // The anchor may be an intermediate CA.
+    parameters.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
+    configure(&mut parameters)?;
+    let mut store = X509StoreBuilder::new()?;
+    store.set_param(&parameters)?;
+    store.add_cert(anchor.to_owned())?;
+    let mut untrusted = Stack::new()?;
+    intermediates.iter().try_for_each(|it| untrusted.push(it.clone()))?;
+    X509StoreContext::new()?.init(&store.build(), own, &untrusted, |context| {
+        if context.verify_cert()? {
+            return Ok(Ok(context.chain().into_iter().flatten().map(X509Ref::to_owned).collect()));
+        }
+        // Left in the thread's queue, these would be reported with the next failure.
+        drop(ErrorStack::get());
+        Ok(Err((context.error(), context.current_cert().unwrap_or(own).to_owned())))
+    })
+}
+
+fn explain(result: X509VerifyResult, culprit: &X509Ref, time: UnixTime) -> CertificateError {
+    let unix_time = |date| {
+        let millis = wall_time(date).and_then(|it| u64::try_from(it.as_millis()).ok());
+        UnixTime::since_unix_epoch(std::time::Duration::from_millis(millis.unwrap_or_default()))
+    };
+    match result.as_raw() {
+        EXPIRED => {
+            CertificateError::ExpiredContext { time, not_after: unix_time(culprit.not_after()) }
+        }
+        NOT_YET_VALID => CertificateError::NotValidYetContext {
+            time,
+            not_before: unix_time(culprit.not_before()),
+        },
+        code if TOO_WEAK.contains(&code) => {
+            let advice = "SHA-1 and RSA below 2048 bits are not accepted, so issue it again";
+            rejected(culprit, &format!("{result}; {advice}"))
+        }
+        _ => rejected(culprit, result.error_string()),
+    }
+}
+
+/// Java's `EndEntityChecker`. OpenSSL's purposes differ: they reject `anyExtendedKeyUsage` and apply to CAs too.
+fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
+    use X509ExtendedKeyUsage as Usage;
+    let (usages, netscape_bit, missing) = match role {
+        Role::Client => (Usage::SSL_CLIENT, 0x80, "its extendedKeyUsage lacks clientAuth"),
+        Role::Server => {
+            (Usage::SSL_SERVER | Usage::SGC, 0x40, "its extendedKeyUsage lacks serverAuth")
+        }
+    };
+    if own.key_usage().is_some_and(|it| !it.contains(X509KeyUsage::DIGITAL_SIGNATURE)) {
+        return Err("its keyUsage lacks digitalSignature");
+    }
+    if own.extended_key_usage().is_some_and(|it| !it.intersects(usages | Usage::ANYEKU)) {
+        return Err(missing);
+    }
+    let extensions = Extensions::of_certificate(own).ok_or("its extensions are malformed")?;
+    let Some(netscape) = extensions.get(NETSCAPE_CERT_TYPE) else { return Ok(()) };
+    match yasna::parse_ber(&netscape.value, |bits| bits.read_bitvec_bytes()) {
+        Ok((bits, _)) if bits.first().is_some_and(|it| it & netscape_bit != 0) => Ok(()),
+        _ if role == Role::Client => Err("its nsCertType lacks client"),
+        _ => Err("its nsCertType lacks server"),
+    }
+}
+
+/// The host must be a subject alternative name. If there is no DNS name among those, the common name counts.
+pub(crate) fn check_host(own: &X509Ref, host: &ServerName<'_>) -> Result<(), CertificateError> {
+    let is_dns_name = |name: &Vec<u8>| name.first() == Some(&DNS_NAME_TAG);
+    let lacks_dns_name =
+        certificate::alternative_names(own).is_some_and(|all| !all.iter().any(is_dns_name));
+    // As its own anchor, so that only the name is checked.
+    let outcome = validate(own, &[], own, |parameters| {
+        parameters.set_flags(X509VerifyFlags::NO_CHECK_TIME | X509VerifyFlags::IGNORE_CRITICAL)?;
+        parameters.set_hostflags(match lacks_dns_name {
+            true => X509CheckFlags::ALWAYS_CHECK_SUBJECT,
+            false => X509CheckFlags::NEVER_CHECK_SUBJECT,
         });
-        if valid {
-            return Ok(HandshakeSignatureValid::assertion());
+        match host {
+            ServerName::IpAddress(address) => parameters.set_ip(IpAddr::from(*address)),
+            name => parameters.set_host(name.to_str().trim_end_matches('.')),
         }
-        Err(CertificateError::BadSignature.into())
+    });
+    if matches!(outcome, Ok(Ok(_))) {
+        return Ok(());
     }
-
-    fn signature_13(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let key = SubjectPublicKeyInfoDer::from(parse(own)?.key.whole);
-        verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
-    }
+    let mut presented = certificate::hosts(own);
+    presented.extend(presented.is_empty().then(|| subject(own)));
+    Err(CertificateError::NotValidForNameContext { expected: host.to_owned(), presented })
 }
 
-fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Error> {
-    Certificate::parse(der).map_err(|_| CertificateError::BadEncoding.into())
+pub(crate) fn parse(der: &CertificateDer<'_>) -> Result<X509, CertificateError> {
+    X509::from_der(der).map_err(|_| CertificateError::BadEncoding)
 }
 
-/// Checks servers for a client.
-#[derive(Debug)]
-pub(crate) struct ServerVerifier {
-    pub(crate) trust: Trust,
-    pub(crate) verify_host: bool,
+/// Compares as RFC 5280 says: case, spaces and string types do not count.
+pub(crate) fn is_same_name(one: &X509NameRef, other: &X509NameRef) -> bool {
+    one.try_cmp(other).is_ok_and(std::cmp::Ordering::is_eq)
 }
 
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        self.trust.check_server(own, others, now)?;
-        if self.verify_host {
-            check_host(own, host)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.signature_12(message, own, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.signature_13(message, own, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.algorithms.supported_schemes()
-    }
-}
-
-/// Whether a client that checks names accepts this certificate, in DER, from a host.
-pub(crate) fn is_for_host(own: &CertificateDer<'_>, host: &str) -> bool {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(host).is_ok_and(|host| check_host(own, &host).is_ok())
-}
-
-/// The host must be an alternative name; if the certificate has none of a host, the common name counts.
-fn check_host(own: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
-    let parsed = parse(own)?;
-    let names = parsed.alternative_names().map_err(|_| CertificateError::BadEncoding)?;
-    let has_hosts = names.iter().any(|name| name.first() == Some(&0x82));
-    match host {
-        ServerName::DnsName(host) if !has_hosts => {
-            let common = name::common_name(parsed.subject).ok().flatten();
-            let fits = common.is_some_and(|pattern| host_fits(host.as_ref(), &pattern));
-            if fits { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }
-        }
-        _ if names.is_empty() => Err(CertificateError::NotValidForName.into()),
-        _ if parsed.version >= 3 => verify_server_name(&ParsedCertificate::try_from(own)?, host),
-        _ => Err(CertificateError::NotValidForName.into()),
-    }
-}
-
-/// Whether a pattern, which may have `*` for its first label, means the host.
-fn host_fits(host: &str, pattern: &str) -> bool {
-    let host = host.trim_end_matches('.');
-    match pattern.strip_prefix("*.") {
-        Some(domain) => host.split_once('.').is_some_and(|(label, rest)| {
-            !label.is_empty() && domain.contains('.') && rest.eq_ignore_ascii_case(domain)
-        }),
-        None => host.eq_ignore_ascii_case(pattern),
-    }
-}
-
-/// Checks clients for a server.
-#[derive(Debug)]
-pub(crate) struct ClientVerifier {
-    trust: Trust,
-    required: bool,
-    hints: Vec<DistinguishedName>,
-    /// None without any authority: then only the trusted certificates themselves are accepted.
-    by_chain: Option<Arc<dyn ClientCertVerifier>>,
-}
-
-impl ClientVerifier {
-    pub(crate) fn new(trust: Trust, required: bool, provider: &Arc<CryptoProvider>) -> Self {
-        let roots = Arc::clone(&trust.roots);
-        let by_chain = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
-        let parsed = trust.certificates.iter().filter_map(|der| Certificate::parse(der).ok());
-        let mut hints: Vec<_> =
-            parsed.map(|parsed| DistinguishedName::in_sequence(parsed.subject)).collect();
-        if hints.iter().map(|hint| hint.as_ref().len() + 2).sum::<usize>() > HINTS_MAX {
-            hints.clear();
-        }
-        Self { trust, required, hints, by_chain: by_chain.build().ok() }
-    }
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn client_auth_mandatory(&self) -> bool {
-        self.required
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
-    }
-
-    fn verify_client_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let by_chain = || match &self.by_chain {
-            Some(verifier) => verifier.verify_client_cert(own, others, now).map(|_| ()),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        self.trust.check(own, now, by_chain)?;
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.signature_12(message, own, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.signature_13(message, own, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.algorithms.supported_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_star_stands_for_one_label() {
-        for (host, pattern, fits) in [
-            ("localhost", "LocalHost", true),
-            ("a.example.com", "*.example.com", true),
-            ("a.example.com.", "*.example.com", true),
-            ("a.b.example.com", "*.example.com", false),
-            ("example.com", "*.example.com", false),
-            ("example.com", "*.com", false),
-            (".example.com", "*.example.com", false),
-        ] {
-            assert_eq!(host_fits(host, pattern), fits, "{host} {pattern}");
-        }
-    }
+pub(crate) fn rejected(certificate: &X509Ref, reason: &str) -> CertificateError {
+    rejection(format!("{:?}: {reason}", subject(certificate)))
 }

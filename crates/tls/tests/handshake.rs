@@ -6,25 +6,17 @@
     reason = "test code: a panic is how it fails"
 )]
 
+mod connection;
 mod shared;
 
 use std::sync::Arc;
 
-use ottla_tls::rustls::{
-    ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
-};
+use connection::{connect, outcome, trusting};
+use ottla_tls::rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
 use ottla_tls::{
-    ClientAuth, ServerTls, StoreType, TlsSettings, cipher_suite_name, distinguished_name,
-    protocol_name,
+    ClientAuth, ServerTls, TlsSettings, cipher_suite_name, distinguished_name, protocol_name,
 };
 use shared::{NOW, pem_keys, stores};
-
-/// Settings that trust a PEM file.
-fn trusting(mut settings: TlsSettings, name: &str) -> TlsSettings {
-    settings.trust_store = Some(stores(name));
-    settings.trust_store_type = StoreType::Pem;
-    settings
-}
 
 fn client(trust: &str) -> TlsSettings {
     trusting(TlsSettings::default(), trust)
@@ -35,40 +27,6 @@ fn alice() -> TlsSettings {
     settings.key_store = Some(stores("client.p12"));
     settings.key_store_password = Some("secret".into());
     settings
-}
-
-/// The server's side after a handshake, or the first error.
-fn connect(
-    server: Arc<ServerConfig>,
-    client: Arc<ClientConfig>,
-    host: &str,
-) -> Result<Connection, String> {
-    let name = host.to_owned().try_into().unwrap();
-    let mut client = Connection::from(ClientConnection::new(client, name).unwrap());
-    let mut server = Connection::from(ServerConnection::new(server).unwrap());
-    while client.wants_write() || server.wants_write() {
-        carry(&mut client, &mut server)?;
-        carry(&mut server, &mut client)?;
-    }
-    assert!(!server.is_handshaking() && !client.is_handshaking());
-    Ok(server)
-}
-
-fn carry(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
-    let mut bytes = Vec::new();
-    while from.wants_write() {
-        from.write_tls(&mut bytes).unwrap();
-    }
-    let mut rest = &bytes[..];
-    while !rest.is_empty() {
-        to.read_tls(&mut rest).unwrap();
-        to.process_new_packets().map_err(|error| error.to_string())?;
-    }
-    Ok(())
-}
-
-fn outcome(server: &TlsSettings, client: &TlsSettings, host: &str) -> Result<Connection, String> {
-    connect(server.server_config().unwrap(), client.client_config().unwrap(), host)
 }
 
 #[test]
@@ -111,14 +69,14 @@ fn a_server_is_trusted_as_by_java() {
             "invalid peer certificate: certificate not valid",
         ),
         ("version-1.pem", "ca.pem", "localhost", ""),
-        ("version-1.pem", "ca.pem", "127.0.0.1", "invalid peer certificate: NotValidForName"),
+        ("version-1.pem", "ca.pem", "127.0.0.1", "invalid peer certificate: certificate not valid"),
         ("version-1.pem", "self-signed.pem", "localhost", unknown),
         ("self-signed.pem", "self-signed.pem", "localhost", ""),
         (
             "self-signed.pem",
             "self-signed.pem",
             "other",
-            "invalid peer certificate: NotValidForName",
+            "invalid peer certificate: certificate not valid",
         ),
         ("self-signed-keytool.pem", "self-signed-keytool.pem", "localhost", ""),
         ("self-signed-keytool.pem", "ca.pem", "localhost", unknown),

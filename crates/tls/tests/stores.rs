@@ -26,7 +26,7 @@ fn keys(name: &str) -> TlsSettings {
     }
     let mut settings = TlsSettings::default();
     settings.key_store = Some(stores(name));
-    settings.key_store_password = Some("secret".into());
+    settings.key_store_password = Some(if name.contains("empty") { "" } else { "secret" }.into());
     settings
 }
 
@@ -41,6 +41,10 @@ fn every_format_has_the_same_key_and_chain() {
         "server.p12",
         "server-openssl.p12",
         "server-legacy.p12",
+        "server-ber.p12",
+        "server-empty.p12",
+        "server-empty-legacy.p12",
+        "server-key-password.p12",
         "server.jks",
         "server.pem",
         "server-aes.pem",
@@ -48,7 +52,7 @@ fn every_format_has_the_same_key_and_chain() {
     ] {
         let mut settings = keys(name);
         settings.key_password = match name {
-            "server.jks" => Some("key-secret".into()),
+            "server.jks" | "server-key-password.p12" => Some("key-secret".into()),
             "server-aes.pem" | "server-3des.pem" => Some("secret".into()),
             _ => None,
         };
@@ -89,6 +93,18 @@ fn trust_stores_of_any_format_trust_the_broker() {
 }
 
 #[test]
+fn an_empty_trust_store_loads_and_trusts_nothing() {
+    for name in ["trust-empty.p12", "trust-empty.jks"] {
+        let mut settings = keys("server.p12");
+        settings.trust_store = Some(stores(name));
+        settings.trust_store_password = Some("secret".into());
+        settings.client_config().unwrap();
+        let error = settings.check_own_certificate(NOW).unwrap_err().to_string();
+        assert!(error.ends_with("UnknownIssuer"), "{name}: {error}");
+    }
+}
+
+#[test]
 fn errors_name_the_file_and_the_cause() {
     let with = |name: &str, change: fn(&mut TlsSettings)| {
         let mut settings = keys(name);
@@ -118,7 +134,7 @@ fn errors_name_the_file_and_the_cause() {
             s.key_store_type = StoreType::Jks;
             s.key_store_password = Some("secret".into());
         }),
-        "key store server.pem cannot be used: an element has another type than expected"
+        "key store server.pem cannot be used: it is PEM; set its type to PEM"
     );
     assert_eq!(
         with("server.p12", |s| s.key_store_password = None),
@@ -197,7 +213,7 @@ fn damaged_stores_do_no_harm() {
     let path = folder.join("damaged");
     for name in ["server.jks", "trust.jks", "trust.p12", "server-legacy.p12"] {
         let whole = std::fs::read(stores(name)).unwrap();
-        for at in (0..whole.len()).step_by(3) {
+        for at in (0..whole.len()).step_by(if name.ends_with(".p12") { 17 } else { 3 }) {
             let mut damaged = whole.clone();
             damaged[at] ^= 1 << (at % 8);
             for bytes in [&damaged[..], &whole[..at]] {

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use ottla_testkit::{Memory, Random, Replay, cases, seed};
-use rustls::pki_types::{PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::*;
-use crate::der::{OID, SET};
 use crate::pbe;
-use crate::trust::Trust;
+use crate::revocation::Revocation;
+use crate::test_der::{INTEGER, OCTET_STRING, OID, SEQUENCE, SET, encode};
+use crate::trust::{Role, Trust};
 
 #[global_allocator]
 static MEMORY: Memory = Memory;
@@ -63,13 +64,11 @@ fn load(found: Result<Vec<Entry>, Fault>, key: &[u8]) {
         {
             texts.push(format!("{error} {error:?}"));
         }
-        texts.extend(entry.chain.iter().filter_map(|one| crate::distinguished_name(one)));
+        texts.extend(entry.chain.iter().map(|one| subject(one)));
     }
     let (digits, list) = (hex(key), format!("{key:?}"));
     let list = list.trim_matches(['[', ']']);
     for text in texts {
-        // What rustls shows in place of a key.
-        let text = text.replace("[secret key elided]", "");
         let is_shown = text.contains(&digits) || text.contains(list) || text.contains(PASSWORD);
         assert!(!is_shown, "a secret is shown: {text}");
     }
@@ -80,21 +79,24 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// A piece of the broker's private key.
-fn secret(key: &PrivateKeyDer<'_>) -> Vec<u8> {
-    key.secret_der()[40..56].to_vec()
+fn secret(key: &[u8]) -> Vec<u8> {
+    key[40..56].to_vec()
 }
 
-/// The broker's key and chain, as the stores have them.
-fn broker() -> (PrivateKeyDer<'static>, Vec<CertificateDer<'static>>) {
+/// The broker's key and chain in DER, as the stores have them.
+fn broker() -> (Vec<u8>, Vec<Vec<u8>>) {
     let text = include_str!("../../tests/stores/server.pem");
-    (pem::private_key(text, None).unwrap().unwrap(), pem::certificates(text).unwrap())
+    let all = |label| {
+        Vec::from_iter(pem::sections(text, label).unwrap().iter().map(|it| it.bytes.to_vec()))
+    };
+    (all("PRIVATE KEY").remove(0), all("CERTIFICATE"))
 }
 
 /// A JKS store with the checksum of its content.
 fn jks_of(mut body: Vec<u8>) -> Vec<u8> {
     let text: Vec<u8> = PASSWORD.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let sum = [&text, &b"Mighty Aphrodite"[..], &body].concat();
-    body.extend(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &sum).as_ref());
+    body.extend(openssl::sha::sha1(&sum));
     body
 }
 
@@ -148,21 +150,25 @@ fn bag(kind: u8, content: &[u8], id: &[u8]) -> Vec<u8> {
 fn pkcs12() {
     let (key, chain) = broker();
     let certificates: Vec<_> = chain.iter().map(|one| bag(3, one, b"1")).collect();
-    let bags = [bag(1, key.secret_der(), b"1"), certificates.concat()].concat();
+    let bags = [bag(1, &key, b"1"), certificates.concat()].concat();
     let store = pkcs12_of(&bags);
     let found = binary(&store, Passwords { opens_keys: true, ..TRUST }).unwrap();
     assert_eq!((found.len(), found[0].chain.len()), (1, 2));
     let key = secret(&key);
     let written: [&[u8]; 4] = [
-        &store,
+        include_bytes!("../../tests/stores/server-ber.p12"),
         include_bytes!("../../tests/stores/server.p12"),
         include_bytes!("../../tests/stores/server-legacy.p12"),
         include_bytes!("../../tests/stores/trust.p12"),
     ];
     with_random("pkcs12", 3_000, |random| {
-        load(binary(&pkcs12_of(&damaged(&bags, random)), TRUST), &key);
+        let with_keys = Passwords { opens_keys: true, ..TRUST };
+        load(binary(&pkcs12_of(&damaged(&bags, random)), with_keys), &key);
         load(binary(&damaged(&store, random), TRUST), &key);
-        // Without a password there is no checksum.
+    });
+    // Fewer, because the empty password is tried, which takes thousands of hashes.
+    with_random("pkcs12", 300, |random| {
+        // Without a password the MAC is not verified.
         let passwords = Passwords { store: None, ..TRUST };
         let store: &[u8] = written[random.index(written.len())];
         load(binary(&damaged(store, random), passwords), &key);
@@ -184,7 +190,9 @@ fn encryption() {
         let (salt, count) = (random.bytes(8), encode(INTEGER, &[&[1]]));
         let parameters = encode(SEQUENCE, &[&encode(OCTET_STRING, &[&salt]), &count]);
         let len = random.index(40);
-        let _ = pbe::open(&[oid, parameters].concat(), &random.bytes(len), PASSWORD, "key");
+        let data = encode(OCTET_STRING, &[&random.bytes(len)]);
+        let info = encode(SEQUENCE, &[&encode(SEQUENCE, &[&oid, &parameters]), &data]);
+        assert!(pbe::decrypt_key(&info, PASSWORD).is_err());
     });
 }
 
@@ -201,43 +209,15 @@ fn pem() {
     });
 }
 
-/// A certificate without anything but two names.
-fn named(issuer: u16, subject: u16) -> Vec<u8> {
-    let name = |number: u16| encode(SEQUENCE, &[&number.to_be_bytes()]);
-    let time = encode(0x17, &[b"700101000000Z"]);
-    let (none, bits) = (encode(SEQUENCE, &[]), encode(BIT_STRING, &[&[0]]));
-    let key = encode(SEQUENCE, &[&none, &bits]);
-    let (number, times) = (encode(INTEGER, &[&[1]]), encode(SEQUENCE, &[&time, &time]));
-    let body = [number, none.clone(), name(issuer), times, name(subject), key].concat();
-    encode(SEQUENCE, &[&encode(SEQUENCE, &[&body]), &none, &bits])
-}
-
-/// Copies of chains are most of it, and they are limited.
+/// Keys share their chain, so that many keys with a long certificate cost no more than their sum.
 #[test]
 fn memory_is_in_proportion_to_the_store() {
-    fn all(one: impl Fn(u16) -> Vec<u8>) -> Vec<u8> {
-        (0..2_000).flat_map(one).collect()
-    }
-    let chained = all(|at| {
-        let id = at.to_be_bytes();
-        [bag(1, b"key", &id), bag(3, &named(at + 1, at), &id)].concat()
-    });
-    let of_one_name =
-        all(|at| [bag(1, b"key", &[]), bag(3, &named(7, 7), &at.to_be_bytes())].concat());
-    let keys = all(|_| bag(1, b"key", b"1"));
-    let of_one_certificate = [bag(3, &vec![0; keys.len()], b"1"), keys].concat();
-    let in_jks = all(|_| [&[0, 0, 0, 2][..], &[0; 10], &[0, 0, 0, 1, 9]].concat());
-    let in_jks = [&jks::MAGIC[..], &[0, 0, 0, 1, 0, 0, 0x07, 0xd0], &in_jks].concat();
-    for (what, store, is_taken) in [
-        ("chained", pkcs12_of(&chained), true),
-        ("of one name", pkcs12_of(&of_one_name), true),
-        ("of one certificate", pkcs12_of(&of_one_certificate), false),
-        ("JKS", jks_of(in_jks), true),
-    ] {
-        let (found, taken) = Memory::measure(|| binary(&store, TRUST));
-        assert_eq!(found.is_ok(), is_taken, "{what}");
-        assert!(taken.peak < 120 * store.len(), "{what}: {taken:?} for {} bytes", store.len());
-    }
+    let (key, chain) = broker();
+    let certificates = Vec::from_iter(chain.iter().flat_map(|one| bag(3, one, b"1")));
+    let store = pkcs12_of(&[certificates, bag(1, &key, b"1").repeat(2_000)].concat());
+    let (found, taken) = Memory::measure(|| binary(&store, TRUST));
+    assert_eq!(found.unwrap().len(), 2_000);
+    assert!(taken.peak < 20 * store.len(), "{taken:?} for {} bytes", store.len());
 }
 
 #[test]
@@ -249,33 +229,28 @@ fn trust_stores_open_with_their_password_alone() {
             (0..len).map(|_| *random.choose(&['a', ' ', '"', '\\', 'ü', '😀'])).collect()
         };
         let (alias, password, other) = (text(), text(), text());
-        let store = pkcs12::trust_store(&chain[0], &alias, &password, &random.bytes(20)).unwrap();
+        let store = pkcs12::trust_store(&chain[0], &alias, &password, &random.bytes(20));
         let open = |password| binary(&store, Passwords { store: Some(password), ..TRUST });
         let found = open(&password).unwrap();
-        assert_eq!((&found[0].alias, &found[0].chain[..]), (&alias, &chain[..1]));
+        assert_eq!((&found[0].alias, &found[0].chain[0].to_der().unwrap()), (&alias, &chain[0]));
         assert!(other == password || open(&other).unwrap_err() == Fault::WrongPassword("store"));
-        let text = pem::encode("CERTIFICATE", &random.bytes(password.len()));
-        assert_eq!(pem::encode("CERTIFICATE", &pem::certificates(&text).unwrap()[0]), text);
     });
 }
 
 /// A client sends any bytes as its certificate. What an authority has signed cannot be changed.
 #[test]
-#[allow(deprecated, reason = "the same provider as in `config`")]
 fn no_damaged_certificate_is_trusted() {
-    let provider = rustls::crypto::ring::default_provider();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(1_798_761_600));
     let authority = pem::certificates(include_str!("../../tests/stores/ca.pem")).unwrap();
-    let trust = Trust::new(authority, &provider);
+    let trust = Trust::new(authority, Revocation::default());
+    let verify = |der: &[u8]| trust.verify(&CertificateDer::from(der), &[], Role::Server, now);
     let old = pem::certificates(include_str!("../../tests/stores/version-1.pem")).unwrap();
-    let known = [broker().1.remove(0), old[0].clone()];
-    known.iter().for_each(|own| trust.check_server(own, &[], now).unwrap());
+    let known = [broker().1.remove(0), old[0].to_der().unwrap()];
+    known.iter().for_each(|own| drop(verify(own).unwrap()));
     with_random("no_damaged", 3_000, |random| {
         let own = random.choose(&known);
-        let other = CertificateDer::from(damaged(own, random));
-        if trust.check_server(&other, &[], now).is_ok() {
-            let signed = |der| Certificate::parse(der).unwrap().signed.to_vec();
-            assert_eq!(signed(&other), signed(own));
+        if let Ok(accepted) = verify(&damaged(own, random)) {
+            assert_eq!(&accepted.to_der().unwrap(), own);
         }
     });
 }

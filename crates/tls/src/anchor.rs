@@ -1,0 +1,52 @@
+//! Trust anchors: the certificates of a trust store that may issue others.
+//!
+//! To Java an anchor is a name and a key (RFC 5280, section 6.1.1). OpenSSL also checks the anchor certificate's validity
+//! period, path length and critical extensions, which would lock out clients that Kafka serves. So OpenSSL gets a copy
+//! without them. The copy keeps name constraints, which Java ignores.
+
+use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
+use openssl::error::ErrorStack;
+use openssl::hash::MessageDigest;
+use openssl::pkey::PKey;
+use openssl::x509::extension::BasicConstraints;
+use openssl::x509::{X509, X509Extension, X509KeyUsage, X509Ref};
+
+use crate::extensions::{Extensions, NAME_CONSTRAINTS};
+
+/// The certificate that stands for an anchor in OpenSSL's store; `None` if this one may not issue others. Otherwise a
+/// client whose own certificate is in the trust store could issue certificates with any name.
+pub(crate) fn anchor(certificate: &X509Ref) -> Option<X509> {
+    let extensions = Extensions::of_certificate(certificate)?;
+    // Versions 1 and 2, which are stored as 0 and 1, have no extensions to say so.
+    let is_ca = certificate.version() < 2 || extensions.is_ca();
+    let may_sign =
+        certificate.key_usage().is_none_or(|it| it.contains(X509KeyUsage::KEY_CERT_SIGN));
+    (is_ca && may_sign).then(|| copy(certificate, &extensions).ok())?
+}
+
+fn copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
+    let extension = |name: &str, value: &[u8]| {
+        let (oid, value) = (Asn1Object::from_str(name)?, Asn1OctetString::new_from_bytes(value)?);
+        X509Extension::new_from_der(&oid, false, &value)
+    };
+    let mut copy = X509::builder()?;
+    copy.set_version(2)?;
+    copy.set_subject_name(certificate.subject_name())?;
+    copy.set_pubkey(&*certificate.public_key()?)?;
+    // An authority key identifier refers to these three.
+    copy.set_issuer_name(certificate.issuer_name())?;
+    copy.set_serial_number(certificate.serial_number())?;
+    if let Some(id) = certificate.subject_key_id() {
+        let value = yasna::construct_der(|writer| writer.write_bytes(id.as_slice()));
+        copy.append_extension(extension("subjectKeyIdentifier", &value)?)?;
+    }
+    copy.set_not_before(&*Asn1Time::from_unix(0)?)?;
+    copy.set_not_after(&*Asn1Time::from_str("99991231235959Z")?)?;
+    copy.append_extension(BasicConstraints::new().ca().build()?)?;
+    if let Some(constraints) = extensions.get(NAME_CONSTRAINTS) {
+        copy.append_extension(extension("nameConstraints", &constraints.value)?)?;
+    }
+    // Nothing verifies an anchor's signature, but a certificate must have one.
+    copy.sign(&*PKey::generate_ed25519()?, MessageDigest::null())?;
+    Ok(copy.build())
+}

@@ -1,0 +1,180 @@
+//! One certificate revocation list (RFC 5280, section 5), parsed and verified by OpenSSL.
+
+use std::fmt;
+use std::sync::OnceLock;
+
+use openssl::pkey::{PKey, Public};
+use openssl::x509::{CrlStatus, X509, X509Crl, X509Ref};
+use ottla_types::WallTime;
+use yasna::{ASN1Result, Tag};
+
+use crate::certificate::wall_time;
+use crate::error::{Fault, TlsError};
+use crate::extensions::{Extensions, ISSUING_DISTRIBUTION_POINT};
+use crate::trust::is_same_name;
+use crate::{name, pem};
+
+/// How far the CA's clock may be from ours, as in Java.
+const CLOCK_SKEW_MS: i64 = 15 * 60 * 1000;
+
+/// A certificate revocation list. Its signature is verified when it is used.
+pub struct Crl {
+    list: X509Crl,
+    /// Compared instead of the whole list.
+    digest: [u8; 32],
+    /// The key that the signature was verified with, and the scope. Both take a pass over the whole list.
+    verified: OnceLock<(PKey<Public>, Option<Scope>)>,
+}
+
+impl Crl {
+    /// Reads one list in DER, or any number in PEM. Errors call the bytes `place`.
+    ///
+    /// # Errors
+    /// There is no list, or one is corrupt.
+    pub fn parse_all(bytes: &[u8], place: &str) -> Result<Vec<Self>, TlsError> {
+        let parse = |der: &[u8]| {
+            let list = X509Crl::from_der(der).map_err(|_| {
+                Fault::malformed("it is corrupt, or is no CRL in PEM or DER").at(place)
+            })?;
+            Ok(Self { list, digest: openssl::sha::sha256(der), verified: OnceLock::new() })
+        };
+        let text = String::from_utf8_lossy(bytes);
+        match pem::sections(&text, "X509 CRL").map_err(|fault| fault.at(place))?.as_slice() {
+            [] => Ok(vec![parse(bytes)?]),
+            sections => sections.iter().map(|section| parse(&section.bytes)).collect(),
+        }
+    }
+
+    /// Distinguished name of the CA.
+    pub fn issuer(&self) -> String {
+        name::rfc2253(self.list.issuer_name()).unwrap_or_default()
+    }
+
+    /// When the CA promises the next list. From 15 minutes later this one is no longer used.
+    pub fn next_update(&self) -> Option<WallTime> {
+        wall_time(self.list.next_update()?)
+    }
+
+    /// Whether it has an entry for the certificate. Neither signature nor dates are checked.
+    pub(crate) fn lists(&self, certificate: &X509) -> bool {
+        self.names_issuer_of(certificate)
+            && matches!(self.list.get_by_cert(certificate), CrlStatus::Revoked(_))
+    }
+
+    pub(crate) fn names_issuer_of(&self, certificate: &X509Ref) -> bool {
+        is_same_name(self.list.issuer_name(), certificate.issuer_name())
+    }
+
+    pub(crate) fn is_signed_by(&self, issuer: &X509Ref) -> bool {
+        let Ok(key) = issuer.public_key() else { return false };
+        if let Some((known, _)) = self.verified.get() {
+            return known.public_eq(&key);
+        }
+        let is_valid = self.list.verify(&key).unwrap_or(false);
+        if is_valid {
+            self.verified.get_or_init(|| (key, Scope::of(&self.list)));
+        }
+        is_valid
+    }
+
+    /// Fails with the reason why a missing entry does not prove that the certificate is good. The list must have passed
+    /// [`Self::is_signed_by`].
+    pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
+        let is_after_now = |time: WallTime, skew| now.as_millis() < time.as_millis() + skew;
+        if wall_time(self.list.last_update()).is_none_or(|it| is_after_now(it, -CLOCK_SKEW_MS)) {
+            return Err(format!("its CRL is not valid before {}", self.list.last_update()));
+        }
+        let Some(next_update) = self.list.next_update() else {
+            return Err("its CRL has no nextUpdate".to_owned());
+        };
+        if !self.next_update().is_some_and(|it| is_after_now(it, CLOCK_SKEW_MS)) {
+            return Err(format!("its CRL expired on {next_update}"));
+        }
+        match self.verified.get() {
+            Some((_, Some(scope))) if scope.includes(certificate) => Ok(()),
+            Some((_, Some(_))) => Err("its CRL is for other certificates of the CA".to_owned()),
+            _ => Err("its CRL is a delta, indirect or per-reason CRL, or has an unknown critical extension".to_owned()),
+        }
+    }
+}
+
+impl PartialEq for Crl {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+}
+
+impl fmt::Debug for Crl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Crl").field("issuer", &self.issuer()).finish_non_exhaustive()
+    }
+}
+
+/// The certificates for which a list is complete (RFC 5280, section 5.2.5).
+#[derive(Default)]
+struct Scope {
+    /// If set, only those that name one of these distribution points.
+    urls: Option<Vec<Vec<u8>>>,
+    excludes_cas: bool,
+    excludes_end_entities: bool,
+}
+
+impl Scope {
+    /// `None` if the list is complete for no certificate.
+    fn of(list: &X509Crl) -> Option<Self> {
+        let mut scope = Self::default();
+        for extension in Extensions::of_crl(list)?.0 {
+            if extension.oid == ISSUING_DISTRIBUTION_POINT {
+                scope = Self::parse(&extension.value).ok()?;
+            } else if extension.is_critical {
+                return None;
+            }
+        }
+        Some(scope)
+    }
+
+    /// Fails for the fields that make a list partial or indirect.
+    fn parse(der: &[u8]) -> ASN1Result<Self> {
+        yasna::parse_der(der, |value| {
+            value.read_sequence(|fields| {
+                let names = fields.read_optional(|point| {
+                    point.read_tagged(Tag::context(0), |name| {
+                        name.read_tagged_implicit(Tag::context(0), |full_name| {
+                            full_name.collect_sequence_of(|it| it.read_tagged_der())
+                        })
+                    })
+                })?;
+                let mut flag = |tag| {
+                    let flag = fields.read_optional(|field| {
+                        field.read_tagged_implicit(Tag::context(tag), |it| it.read_bool())
+                    });
+                    flag.map(Option::unwrap_or_default)
+                };
+                let urls = names.map(|names| {
+                    let urls = names.iter().filter(|name| name.tag() == Tag::context(6));
+                    urls.map(|name| name.value().to_vec()).collect()
+                });
+                Ok(Self { urls, excludes_cas: flag(1)?, excludes_end_entities: flag(2)? })
+            })
+        })
+    }
+
+    fn includes(&self, certificate: &X509Ref) -> bool {
+        let Some(extensions) = Extensions::of_certificate(certificate) else { return false };
+        let is_excluded =
+            if extensions.is_ca() { self.excludes_cas } else { self.excludes_end_entities };
+        let is_named = |urls: &Vec<Vec<u8>>| {
+            distribution_points(certificate)
+                .iter()
+                .any(|own| urls.iter().any(|it| it == own.as_bytes()))
+        };
+        !is_excluded && self.urls.as_ref().is_none_or(is_named)
+    }
+}
+
+/// The URLs at which a certificate says that its CRL is.
+pub(crate) fn distribution_points(certificate: &X509Ref) -> Vec<String> {
+    let points = certificate.crl_distribution_points();
+    let names = points.iter().flatten().filter_map(|point| point.distpoint()?.fullname()).flatten();
+    names.filter_map(|name| name.uri().map(str::to_owned)).collect()
+}

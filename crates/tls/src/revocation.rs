@@ -1,0 +1,105 @@
+//! Checks certificates against CRLs from a file and from their distribution points. It fails closed: a certificate that no
+//! current CRL covers is rejected.
+
+use std::sync::Arc;
+
+use openssl::x509::X509;
+use ottla_types::WallTime;
+use rustls::CertificateError;
+use rustls::pki_types::UnixTime;
+
+use crate::crl::{Crl, distribution_points};
+use crate::trust::rejected;
+
+/// Gets the CRLs at the URL of a distribution point. It is called during handshakes, so it should cache them, and only with
+/// URLs from certificates that are otherwise trusted. `ottla_net::CRL_FETCHER` is one.
+#[derive(Clone, Copy, Debug)]
+pub struct CrlFetcher(fn(&str) -> Result<Arc<[Crl]>, String>);
+
+impl CrlFetcher {
+    /// The function's error is the reason, for the log.
+    pub const fn new(fetch: fn(&str) -> Result<Arc<[Crl]>, String>) -> Self {
+        Self(fetch)
+    }
+}
+
+impl PartialEq for CrlFetcher {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::fn_addr_eq(self.0, other.0)
+    }
+}
+
+impl Eq for CrlFetcher {}
+
+/// The sources of CRLs. Without any, revocation is not checked, as by default in Java.
+#[derive(Debug, Default)]
+pub(crate) struct Revocation {
+    pub(crate) file: Option<Arc<[Crl]>>,
+    pub(crate) fetcher: Option<CrlFetcher>,
+}
+
+impl Revocation {
+    /// Checks each certificate of a validated path but the anchor, which is last.
+    pub(crate) fn check_path(&self, path: &[X509], now: UnixTime) -> Result<(), CertificateError> {
+        if self.file.is_none() && self.fetcher.is_none() {
+            return Ok(());
+        }
+        let millis = i64::try_from(now.as_secs()).unwrap_or(i64::MAX).saturating_mul(1000);
+        // From the top, so that no URL is fetched that a revoked CA has chosen.
+        let mut links = path.iter().zip(path.iter().skip(1)).rev();
+        links.try_for_each(|(own, issuer)| self.check(own, issuer, WallTime::from_millis(millis)))
+    }
+
+    /// Checks a certificate that is itself in the trust store. Its issuer may be unknown, so it needs no CRL; but one that lists
+    /// it counts.
+    pub(crate) fn check_trusted(&self, own: &X509) -> Result<(), CertificateError> {
+        let is_listed = self.sources(own).flatten().any(|all| all.iter().any(|crl| crl.lists(own)));
+        if is_listed { Err(revoked(own)) } else { Ok(()) }
+    }
+
+    fn check(&self, own: &X509, issuer: &X509, now: WallTime) -> Result<(), CertificateError> {
+        let mut reason = "there is no CRL of its issuer".to_owned();
+        let mut is_covered = false;
+        for (index, source) in self.sources(own).enumerate() {
+            let mut source_covers = false;
+            let crls = source.unwrap_or_else(|error| {
+                reason = error;
+                Arc::default()
+            });
+            for crl in crls.iter().filter(|crl| crl.names_issuer_of(own)) {
+                if !crl.is_signed_by(issuer) {
+                    "its CRL is not signed with its issuer's key".clone_into(&mut reason);
+                } else if crl.lists(own) {
+                    return Err(revoked(own));
+                } else if let Err(problem) = crl.check_covers(own, now) {
+                    reason = problem;
+                } else {
+                    source_covers = true;
+                }
+            }
+            is_covered |= source_covers;
+            // The file may be older than the distribution points, which are alternatives to each other.
+            if source_covers && (index > 0 || self.file.is_none()) {
+                break;
+            }
+        }
+        if is_covered {
+            return Ok(());
+        }
+        Err(rejected(own, &format!("its revocation status is unknown: {reason}")))
+    }
+
+    /// The file, then each distribution point, which is fetched when the iterator reaches it.
+    fn sources(&self, own: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
+        let fetched = self
+            .fetcher
+            .map(|fetcher| distribution_points(own).into_iter().map(move |url| (fetcher.0)(&url)));
+        self.file.clone().map(Ok).into_iter().chain(fetched.into_iter().flatten())
+    }
+}
+
+fn revoked(own: &X509) -> CertificateError {
+    let serial = own.serial_number().to_bn().and_then(|number| number.to_hex_str());
+    let serial = serial.map(|it| it.to_string()).unwrap_or_default();
+    rejected(own, &format!("it is revoked (serial number {serial})"))
+}

@@ -1,0 +1,201 @@
+//! Which certificates are accepted, and which CRLs count. `stores/certificates/generate.sh` has written them; the conformance
+//! tests show the same ones to Kafka.
+
+#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+
+mod connection;
+mod shared;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use connection::{connect, outcome, trusting};
+use ottla_tls::{ClientAuth, Crl, CrlFetcher, ServerTls, TlsSettings};
+use shared::{NOW, pem_keys, stores};
+
+/// Settings with a key store of that directory.
+fn peer(name: &str) -> TlsSettings {
+    let mut settings =
+        trusting(pem_keys(&format!("certificates/{name}.pem")), "certificates/trust.pem");
+    settings.client_auth = ClientAuth::Required;
+    settings
+}
+
+fn names(prefix: &str) -> Vec<String> {
+    let files = std::fs::read_dir(stores("certificates")).unwrap();
+    let files =
+        files.map(|file| file.unwrap().path().file_stem().unwrap().to_str().unwrap().to_owned());
+    let mut names = Vec::from_iter(files.filter(|name| name.starts_with(prefix)));
+    names.sort();
+    names
+}
+
+/// Why `verifier` rejects the certificate as a client's, in each protocol version; empty if it accepts it.
+fn as_client(name: &str, verifier: &TlsSettings) -> String {
+    let [old, new] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
+        let mut client = peer(name);
+        client.protocols = vec![protocol.to_owned()];
+        outcome(verifier, &client, "localhost").err().unwrap_or_default()
+    });
+    // Expiry errors have the time.
+    assert_eq!(old.split(':').nth(1), new.split(':').nth(1), "{name}: {old} / {new}");
+    new
+}
+
+fn as_server(name: &str, verifier: &TlsSettings) -> String {
+    let (mut server, mut verifier) = (peer(name), verifier.clone());
+    (server.client_auth, verifier.verify_host) =
+        (ClientAuth::None, !name.contains("version1") && !name.contains("second"));
+    outcome(&server, &verifier, "localhost").err().unwrap_or_default()
+}
+
+#[test]
+fn what_java_accepts_is_accepted_from_clients_and_servers() {
+    let (names, usual) = (names("accept-"), peer("accept-usual"));
+    assert!(names.len() > 20);
+    for name in names {
+        assert_eq!([as_client(&name, &usual), as_server(&name, &usual)], ["", ""], "{name}");
+    }
+}
+
+#[test]
+fn each_rejection_has_its_reason() {
+    let reasons = [
+        ("reject-expired", "certificate expired"),
+        ("reject-expired-intermediate", "certificate expired"),
+        ("reject-explicit-policy", "no explicit policy"),
+        ("reject-impostor", "signature failure"),
+        ("reject-issued-by-client", "invalid CA certificate"),
+        ("reject-issued-by-pinned", "UnknownIssuer"),
+        ("reject-issued-by-version1", "invalid CA certificate"),
+        (
+            "reject-key-usage",
+            "\"CN=reject-key-usage,O=Ottla\": its keyUsage lacks digitalSignature",
+        ),
+        ("reject-name-constraints", "permitted subtree violation"),
+        ("reject-name-of-pinned", "UnknownIssuer"),
+        ("reject-netscape-server", "its nsCertType lacks client"),
+        ("reject-not-yet-valid", "not valid yet"),
+        ("reject-path-length", "path length constraint exceeded"),
+        ("reject-pinned-renewed", "UnknownIssuer"),
+        ("reject-server-usage", "its extendedKeyUsage lacks clientAuth"),
+        ("reject-unknown-ca", "UnknownIssuer"),
+        ("reject-unknown-critical", "unhandled critical extension"),
+        ("strict-constrained-root", "permitted subtree violation"),
+        ("strict-explicit-policy", "no explicit policy"),
+        ("strict-rsa1024-ca", "RSA below 2048 bits are not accepted"),
+        ("strict-sha1", "SHA-1 and RSA below 2048 bits are not accepted"),
+    ];
+    assert_eq!(reasons.map(|(name, _)| name)[..], [names("reject-"), names("strict-")].concat());
+    let usual = peer("accept-usual");
+    for (name, reason) in reasons {
+        let error = as_client(name, &usual);
+        assert!(error.contains(reason), "{name}: {error}");
+        let error = as_server(name, &usual);
+        assert!(
+            if name.contains("server") { error.is_empty() } else { error.contains(reason) },
+            "{name}: {error}"
+        );
+    }
+}
+
+fn crl_bytes(name: &str) -> Vec<u8> {
+    std::fs::read(stores(&format!("certificates/crl-{name}"))).unwrap()
+}
+
+#[test]
+fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
+    let path = std::env::temp_dir().join(format!("ottla-tls-crls-{}", std::process::id()));
+    let mut verifier = peer("accept-usual");
+    verifier.crl_file = Some(path.clone());
+    for (name, crls, reason) in [
+        ("crl-client", "root.pem", ""),
+        ("crl-client", "revokes.pem", "it is revoked"),
+        ("crl-client", "revokes.der", "it is revoked"),
+        ("crl-client", "root.pem revokes.pem", "it is revoked"),
+        ("crl-client", "expired.pem root.pem", ""),
+        ("crl-client", "issuing.pem", "there is no CRL of its issuer"),
+        ("crl-client", "impostor.pem", "not signed with its issuer's key"),
+        ("crl-client", "expired.pem", "its CRL expired on Feb  1 00:00:00 2020"),
+        ("crl-client", "delta.pem", "is a delta"),
+        ("crl-client", "some-reasons.pem", "per-reason CRL"),
+        ("crl-client", "own-partition.pem", ""),
+        ("crl-client", "other-partition.pem", "for other certificates"),
+        ("crl-client", "only-cas.pem", "for other certificates"),
+        ("accept-version1", "revokes.pem", "it is revoked"),
+        ("accept-below-intermediate", "root.pem issuing.pem", ""),
+        ("accept-below-intermediate", "only-cas.pem issuing.pem", ""),
+        (
+            "accept-below-intermediate",
+            "issuing.pem",
+            "CN=issuing,O=Ottla\": its revocation status is unknown",
+        ),
+        (
+            "accept-below-intermediate",
+            "revokes-issuing.pem issuing.pem",
+            "CN=issuing,O=Ottla\": it is revoked",
+        ),
+        ("accept-pinned", "root.pem", ""),
+        ("accept-pinned", "revokes-pinned.pem", "it is revoked"),
+    ] {
+        std::fs::write(&path, Vec::from_iter(crls.split(' ').flat_map(crl_bytes))).unwrap();
+        for error in [as_client(name, &verifier), as_server(name, &verifier)] {
+            assert!(
+                error.contains(reason) && error.is_empty() == reason.is_empty(),
+                "{name} {crls}: {error}"
+            );
+        }
+    }
+
+    // A new file applies with the next reload, and a corrupt one leaves the old in use.
+    std::fs::write(&path, crl_bytes("root.pem")).unwrap();
+    let (tls, client) =
+        (ServerTls::server(verifier).unwrap(), peer("crl-client").client_config().unwrap());
+    let is_accepted = || connect(tls.config(), Arc::clone(&client), "localhost").is_ok();
+    assert!(is_accepted() && !tls.reload(NOW).unwrap());
+    std::fs::write(&path, crl_bytes("revokes.pem")).unwrap();
+    assert!(tls.reload(NOW).unwrap() && !is_accepted());
+    std::fs::write(&path, "").unwrap();
+    assert!(
+        tls.reload(NOW).unwrap_err().to_string().contains("no CRL in PEM or DER") && !is_accepted()
+    );
+    std::fs::remove_file(path).unwrap();
+}
+
+#[test]
+fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certificates() {
+    static IS_REVOKED: AtomicBool = AtomicBool::new(false);
+    let checking = |mut settings: TlsSettings| {
+        settings.crl_fetcher = Some(CrlFetcher::new(|url| {
+            let name = if IS_REVOKED.load(Ordering::SeqCst) { "revokes.der" } else { "root.pem" };
+            let crls = Crl::parse_all(&crl_bytes(name), url).unwrap();
+            url.starts_with("http:").then(|| crls.into()).ok_or_else(|| "unsupported".to_owned())
+        }));
+        settings
+    };
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let mut own = peer("crl-client");
+        own.protocols = vec![protocol.to_owned()];
+        for (server, client) in [(checking(own.clone()), own.clone()), (own.clone(), checking(own))]
+        {
+            // The same configurations, which would resume the first session.
+            let (server, client) =
+                (server.server_config().unwrap(), client.client_config().unwrap());
+            for is_revoked in [false, true] {
+                IS_REVOKED.store(is_revoked, Ordering::SeqCst);
+                let outcome = connect(Arc::clone(&server), Arc::clone(&client), "localhost");
+                assert_eq!(outcome.is_err_and(|error| error.contains("it is revoked")), is_revoked);
+            }
+        }
+    }
+    let mut verifier = checking(peer("accept-usual"));
+    assert!(as_client("accept-usual", &verifier).contains("there is no CRL of its issuer"));
+    // A file that is older does not hide what the distribution point says.
+    verifier.crl_file = Some(stores("certificates/crl-root.pem"));
+    assert!(as_client("crl-client", &verifier).contains("it is revoked"));
+
+    let mut verifier = trusting(peer("accept-usual"), "ca.pem");
+    verifier.crl_fetcher =
+        Some(CrlFetcher::new(|url| panic!("{url} is of an untrusted certificate")));
+    assert!(as_server("crl-client", &verifier).contains("UnknownIssuer"));
+}

@@ -1,0 +1,55 @@
+//! Handshakes in memory.
+
+use std::sync::Arc;
+
+use ottla_tls::rustls::{
+    ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
+};
+use ottla_tls::{StoreType, TlsSettings, handshake_error_text};
+
+use crate::shared::stores;
+
+/// Settings that trust a PEM file.
+pub(crate) fn trusting(mut settings: TlsSettings, name: &str) -> TlsSettings {
+    settings.trust_store = Some(stores(name));
+    settings.trust_store_type = StoreType::Pem;
+    settings
+}
+
+/// The server's side after a handshake, or the first error.
+pub(crate) fn connect(
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    host: &str,
+) -> Result<Connection, String> {
+    let name = host.to_owned().try_into().unwrap();
+    let mut client = Connection::from(ClientConnection::new(client, name).unwrap());
+    let mut server = Connection::from(ServerConnection::new(server).unwrap());
+    while client.wants_write() || server.wants_write() {
+        carry(&mut client, &mut server)?;
+        carry(&mut server, &mut client)?;
+    }
+    assert!(!server.is_handshaking() && !client.is_handshaking());
+    Ok(server)
+}
+
+fn carry(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
+    let mut bytes = Vec::new();
+    while from.wants_write() {
+        from.write_tls(&mut bytes).unwrap();
+    }
+    let mut rest = &bytes[..];
+    while !rest.is_empty() {
+        to.read_tls(&mut rest).unwrap();
+        to.process_new_packets().map_err(|error| handshake_error_text(&error))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn outcome(
+    server: &TlsSettings,
+    client: &TlsSettings,
+    host: &str,
+) -> Result<Connection, String> {
+    connect(server.server_config().unwrap(), client.client_config().unwrap(), host)
+}
