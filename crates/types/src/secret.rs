@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use zeroize::Zeroize as _;
+
 /// A password, a key or a token. It is hidden in debug output, and its memory is cleared when it is
 /// dropped.
 ///
@@ -31,10 +33,7 @@ impl fmt::Debug for Secret {
 
 impl Drop for Secret {
     fn drop(&mut self) {
-        let mut bytes = std::mem::take(&mut self.0).into_bytes();
-        bytes.fill(0);
-        // Otherwise the compiler may leave out writes that are never read.
-        std::hint::black_box(&bytes);
+        self.0.zeroize();
     }
 }
 

@@ -36,6 +36,19 @@ impl PatternFilter {
             Self::Type(pattern) => pattern.code(),
         }
     }
+
+    /// Whether a filter with this name, or with none, selects the pattern of an ACL.
+    pub fn matches(self, name: Option<&str>, pattern_type: PatternType, pattern: &str) -> bool {
+        match (self, name, pattern_type) {
+            (Self::Type(wanted), ..) if wanted != pattern_type => false,
+            (_, None, _) => true,
+            (Self::Match, Some(name), PatternType::Literal) => {
+                name == pattern || pattern == WILDCARD
+            }
+            (Self::Match, Some(name), PatternType::Prefixed) => name.starts_with(pattern),
+            (Self::Any | Self::Type(_), Some(name), _) => name == pattern,
+        }
+    }
 }
 
 /// Which ACLs are meant; `None` takes all.
@@ -66,25 +79,15 @@ impl AclFilter {
     /// Whether the ACL is among them.
     pub fn matches(&self, acl: &Acl) -> bool {
         takes(self.resource_type.as_ref(), &acl.resource_type)
-            && self.takes_pattern(acl)
+            && self.pattern.matches(
+                self.resource_name.as_deref(),
+                acl.pattern_type,
+                &acl.resource_name,
+            )
             && takes(self.principal.as_deref(), acl.principal.as_str())
             && takes(self.host.as_deref(), &acl.host)
             && takes(self.operation.as_ref(), &acl.operation)
             && takes(self.permission.as_ref(), &acl.permission)
-    }
-
-    fn takes_pattern(&self, acl: &Acl) -> bool {
-        if matches!(self.pattern, PatternFilter::Type(wanted) if wanted != acl.pattern_type) {
-            return false;
-        }
-        let Some(name) = self.resource_name.as_deref() else { return true };
-        match (self.pattern, acl.pattern_type) {
-            (PatternFilter::Match, PatternType::Literal) => {
-                name == acl.resource_name || acl.resource_name == WILDCARD
-            }
-            (PatternFilter::Match, PatternType::Prefixed) => name.starts_with(&acl.resource_name),
-            (PatternFilter::Any | PatternFilter::Type(_), _) => name == acl.resource_name,
-        }
     }
 }
 

@@ -1,7 +1,5 @@
 //! The messages of one SASL mechanism, from the broker's side: a message comes in, an answer and the next state go out.
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_auth::{
@@ -221,14 +219,7 @@ fn scram(mechanism: ScramMechanism, message: &[u8], known: &Known<'_>) -> Result
 
 /// The credential of a user in the metadata.
 fn stored(mechanism: ScramMechanism, user: &str, image: &ClusterImage) -> Option<ScramCredential> {
-    let kind = ottla_metadata::ScramMechanism::from_code(mechanism.code())?;
-    let found: &Arc<_> = image.scram_credentials().get(&(kind, user.to_owned()))?;
-    Some(ScramCredential {
-        salt: found.salt.to_vec(),
-        stored_key: found.stored_key.to_vec(),
-        server_key: found.server_key.to_vec(),
-        iterations: u32::try_from(found.iterations).ok()?,
-    })
+    image.scram_credentials().get(&(mechanism.into(), user.to_owned()))?.for_authentication()
 }
 
 fn oauth(message: &[u8], known: &Known<'_>) -> Result<Proved, OAuthError> {

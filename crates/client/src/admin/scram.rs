@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 use super::{Admin, first_error};
 use crate::error::{ClientError, Refusal};
 
-/// Hash function; the numbers are Kafka's `ScramMechanism`.
+/// A mechanism of crate `auth`, or one that a newer broker reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScramMechanism {
@@ -33,26 +33,29 @@ impl ScramMechanism {
     /// The mechanisms for new credentials.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    const fn code(self) -> i8 {
+    const fn definition(self) -> Option<ottla_auth::ScramMechanism> {
         match self {
-            Self::Unknown => 0,
-            Self::Sha256 => 1,
-            Self::Sha512 => 2,
+            Self::Unknown => None,
+            Self::Sha256 => Some(ottla_auth::ScramMechanism::Sha256),
+            Self::Sha512 => Some(ottla_auth::ScramMechanism::Sha512),
         }
+    }
+
+    fn code(self) -> i8 {
+        self.definition().map_or(0, ottla_auth::ScramMechanism::code)
     }
 
     /// Its name, as Kafka's tools print it.
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unknown => "UNKNOWN",
-            Self::Sha256 => "SCRAM-SHA-256",
-            Self::Sha512 => "SCRAM-SHA-512",
+        match self.definition() {
+            Some(mechanism) => mechanism.name(),
+            None => "UNKNOWN",
         }
     }
 
     fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Result<Bytes, ClientError> {
         let unknown = || ClientError::Invalid("an unknown SCRAM mechanism".to_owned());
-        let mechanism = ottla_auth::ScramMechanism::from_code(self.code()).ok_or_else(unknown)?;
+        let mechanism = self.definition().ok_or_else(unknown)?;
         Ok(mechanism.salted_password(password, salt, iterations).into())
     }
 }

@@ -1,15 +1,13 @@
-//! ACLs, and filters that choose some of them.
+//! ACLs as the metadata stores them, and filters that select some. Crate `auth` defines what they mean.
 //!
 //! Codes are those of Kafka's records and requests. They stay numbers here, because the image also
 //! keeps what an authorizer of a later version has written.
 
+use ottla_auth::{PatternFilter, PatternType};
 use ottla_types::Uuid;
 
-use super::codes::{ANY, LITERAL, MATCH, PREFIXED};
+use super::codes::{ANY, MATCH};
 use crate::generated::AccessControlEntryRecord;
-
-/// The literal pattern that stands for every name.
-const WILDCARD: &str = "*";
 
 /// An access control entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -103,21 +101,26 @@ impl AclFilter {
     }
 
     fn matches_name(&self, acl: &Acl) -> bool {
-        if ![ANY, MATCH, acl.pattern_type].contains(&self.pattern_type) {
-            return false;
-        }
-        let Some(name) = &self.resource_name else { return true };
-        let same = *name == acl.resource_name;
-        match (self.pattern_type, acl.pattern_type) {
-            (MATCH, LITERAL) => same || acl.resource_name == WILDCARD,
-            (MATCH, PREFIXED) => name.starts_with(&acl.resource_name),
-            _ => same,
+        let name = self.resource_name.as_deref();
+        match (
+            PatternFilter::from_code(self.pattern_type),
+            PatternType::from_code(acl.pattern_type),
+        ) {
+            (Ok(filter), Ok(pattern_type)) => {
+                filter.matches(name, pattern_type, &acl.resource_name)
+            }
+            // A pattern type of a later version is selected by its exact name.
+            _ => {
+                [ANY, MATCH, acl.pattern_type].contains(&self.pattern_type)
+                    && name.is_none_or(|name| name == acl.resource_name)
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::codes::{LITERAL, PREFIXED};
     use super::*;
 
     fn acl(pattern_type: i8, name: &str) -> Acl {

@@ -1,15 +1,11 @@
-//! SCRAM credentials (RFC 5802): what the cluster stores in place of a password.
+//! SCRAM credentials as the metadata stores them, with the field types of their record.
 //!
-//! The client hashes the password many times; from the result the controller derives two keys, with
-//! which a broker checks a login, but cannot log in itself. The login is not handled here.
+//! Crate `auth` defines the mechanisms and derives the keys; these types only convert to and from its own.
 
 use std::fmt;
 
 use bytes::Bytes;
 use ottla_types::Secret;
-use pbkdf2::hmac::{Hmac, Mac};
-use pbkdf2::pbkdf2_hmac;
-use sha2::{Digest, Sha256, Sha512};
 
 use crate::generated::UserScramCredentialRecord;
 
@@ -25,73 +21,48 @@ pub enum ScramMechanism {
 
 impl ScramMechanism {
     /// Fewest iterations of a credential.
-    pub const MIN_ITERATIONS: i32 = 4_096;
+    pub const MIN_ITERATIONS: i32 = ottla_auth::MIN_SCRAM_ITERATIONS.cast_signed();
     /// Most iterations of a credential.
     pub const MAX_ITERATIONS: i32 = 16_384;
 
     /// The mechanism with this code.
     pub fn from_code(code: i8) -> Option<Self> {
-        match code {
-            1 => Some(Self::Sha256),
-            2 => Some(Self::Sha512),
-            _ => None,
-        }
+        ottla_auth::ScramMechanism::from_code(code).map(Self::from)
     }
 
     /// Code in records and requests.
     pub fn code(self) -> i8 {
-        self as i8
+        self.definition().code()
     }
 
     /// The mechanism with this name.
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Sha256, Self::Sha512].into_iter().find(|mechanism| mechanism.name() == name)
+        ottla_auth::ScramMechanism::from_name(name).map(Self::from)
     }
 
     /// Name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Sha256 => "SCRAM-SHA-256",
-            Self::Sha512 => "SCRAM-SHA-512",
-        }
+        self.definition().name()
     }
 
     /// RFC 5802's `Hi`: hashes a password with a salt.
     pub fn salted_password(self, password: &Secret, salt: &[u8], iterations: u32) -> Bytes {
-        let password = password.expose().as_bytes();
-        match self {
-            Self::Sha256 => {
-                let mut salted = [0; 32];
-                pbkdf2_hmac::<Sha256>(password, salt, iterations, &mut salted);
-                Bytes::copy_from_slice(&salted)
-            }
-            Self::Sha512 => {
-                let mut salted = [0; 64];
-                pbkdf2_hmac::<Sha512>(password, salt, iterations, &mut salted);
-                Bytes::copy_from_slice(&salted)
-            }
-        }
+        self.definition().salted_password(password.expose().as_bytes(), salt, iterations).into()
     }
 
-    /// HMAC with the hash function of the mechanism.
-    fn hmac(self, key: &[u8], text: &[u8]) -> Bytes {
-        const ANY_LENGTH: &str = "HMAC takes keys of any length";
+    fn definition(self) -> ottla_auth::ScramMechanism {
         match self {
-            Self::Sha256 => {
-                let mac = Hmac::<Sha256>::new_from_slice(key).expect(ANY_LENGTH);
-                Bytes::copy_from_slice(&mac.chain_update(text).finalize().into_bytes())
-            }
-            Self::Sha512 => {
-                let mac = Hmac::<Sha512>::new_from_slice(key).expect(ANY_LENGTH);
-                Bytes::copy_from_slice(&mac.chain_update(text).finalize().into_bytes())
-            }
+            Self::Sha256 => ottla_auth::ScramMechanism::Sha256,
+            Self::Sha512 => ottla_auth::ScramMechanism::Sha512,
         }
     }
+}
 
-    fn hash(self, text: &[u8]) -> Bytes {
-        match self {
-            Self::Sha256 => Bytes::copy_from_slice(&Sha256::digest(text)),
-            Self::Sha512 => Bytes::copy_from_slice(&Sha512::digest(text)),
+impl From<ottla_auth::ScramMechanism> for ScramMechanism {
+    fn from(mechanism: ottla_auth::ScramMechanism) -> Self {
+        match mechanism {
+            ottla_auth::ScramMechanism::Sha256 => Self::Sha256,
+            ottla_auth::ScramMechanism::Sha512 => Self::Sha512,
         }
     }
 }
@@ -124,13 +95,29 @@ impl ScramCredential {
         salted_password: &[u8],
         iterations: i32,
     ) -> Self {
-        let client_key = mechanism.hmac(salted_password, b"Client Key");
+        // The keys do not depend on the count.
+        let keys = ottla_auth::ScramCredential::from_salted(
+            mechanism.definition(),
+            salted_password,
+            &salt,
+            0,
+        );
         Self {
             salt,
-            stored_key: mechanism.hash(&client_key),
-            server_key: mechanism.hmac(salted_password, b"Server Key"),
+            stored_key: keys.stored_key.into(),
+            server_key: keys.server_key.into(),
             iterations,
         }
+    }
+
+    /// The credential with which a broker authenticates clients; `None` if the iteration count is negative.
+    pub fn for_authentication(&self) -> Option<ottla_auth::ScramCredential> {
+        Some(ottla_auth::ScramCredential {
+            salt: self.salt.to_vec(),
+            stored_key: self.stored_key.to_vec(),
+            server_key: self.server_key.to_vec(),
+            iterations: self.iterations.try_into().ok()?,
+        })
     }
 
     pub(super) fn from_record(record: &UserScramCredentialRecord) -> Self {

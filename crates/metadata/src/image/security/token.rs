@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use hmac::{Hmac, Mac};
 use ottla_types::{Secret, WallTime};
-use pbkdf2::hmac::{Hmac, Mac};
 use sha2::Sha512;
 
 use crate::generated::DelegationTokenRecord;
