@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_auth::{JaasModule, Principal, ScramDecoy, TlsNameRules, host_name};
-use ottla_config::{BrokerConfig, ListenerSecurity, SecurityProtocol};
+use ottla_config::{BrokerConfig, ListenerSecurity, RevocationConfig, SecurityProtocol};
 use ottla_links::Clock;
 use ottla_metadata::{ClusterImage, TokenKey};
 use ottla_net::ConnectionContext;
@@ -189,8 +189,12 @@ impl Login {
         };
         let kept = old.filter(is_same).and_then(|old| old.issuer.clone());
         let issuer = sasl.issuer.as_ref().filter(|_| with_sasl).map(|issuer| {
+            let fetches_crls = sasl.own_tokens.contains_key(RevocationConfig::FETCH_KEY);
             kept.map_or_else(
-                || Issuer::new(listener, issuer, module(Mechanism::OAuth)).map(Arc::new),
+                || {
+                    Issuer::new(listener, issuer, module(Mechanism::OAuth), fetches_crls)
+                        .map(Arc::new)
+                },
                 Ok,
             )
         });
@@ -265,8 +269,8 @@ impl Login {
     }
 }
 
-/// By the name of this node's listener; those without protection are missing.
-type Logins = BTreeMap<String, Arc<Login>>;
+/// By the name of each listener of this node; `None` for PLAINTEXT.
+type Logins = BTreeMap<String, Option<Arc<Login>>>;
 
 /// How clients of all listeners authenticate.
 #[derive(Debug)]
@@ -314,17 +318,17 @@ impl Authentication {
                 it.settings.sasl == security.sasl
                     && it.settings.tls.principal_rules == security.tls.principal_rules
             };
-            let old = current.get(name);
+            let old = current.get(name).and_then(Option::as_ref);
             let new = || Login::new(name, security, old.map(|old| &**old)).map(Arc::new);
-            Ok((name.clone(), old.filter(is_same).cloned().map_or_else(new, Ok)?))
+            old.filter(is_same).cloned().map_or_else(new, Ok)
         };
-        config
-            .listeners
-            .all
-            .iter()
-            .filter_map(|own| all.get_key_value(&own.name))
-            .map(login)
+        let own = config.listeners.all.iter().map(|own| &own.name);
+        own.map(|name| Ok((name.clone(), all.get_key_value(name).map(login).transpose()?)))
             .collect()
+    }
+
+    fn login(&self, listener: &str) -> Option<Arc<Login>> {
+        self.listeners.load().get(listener)?.clone()
     }
 
     /// Authenticates by these settings from now on. Clients that have authenticated stay connected.
@@ -335,16 +339,26 @@ impl Authentication {
 
     /// How clients of this listener authenticate, if it has SASL.
     pub(crate) fn sasl(&self, listener: &str) -> Option<Arc<Login>> {
-        self.listeners.load().get(listener).filter(|it| it.settings.protocol.has_sasl()).cloned()
+        self.login(listener).filter(|it| it.settings.protocol.has_sasl())
     }
 
     /// How far a client has come that has just connected.
     pub(crate) fn first(&self, connection: &ConnectionContext) -> Access {
+        // A removed listener accepts for a moment longer, and one of the same name may have replaced it.
+        let login = self.listeners.load().get(&*connection.listener).cloned();
+        let protocol = |login: &Option<Arc<Login>>| {
+            login.as_ref().map_or(SecurityProtocol::Plaintext, |it| it.settings.protocol)
+        };
+        let Some(login) = login.filter(|it| protocol(it).has_tls() == connection.tls.is_some())
+        else {
+            return Access::Refused(
+                "the listener was removed, or its settings are not applied".to_owned(),
+            );
+        };
         // By the protocol and not by what is offered: without a mechanism there is no way in.
-        if self.sasl(&connection.listener).is_some() {
+        if protocol(&login).has_sasl() {
             return Access::Expected;
         }
-        let login = self.listeners.load().get(&*connection.listener).cloned();
         // Without a name it must not pass for a client that has shown no certificate.
         if connection
             .tls
@@ -372,7 +386,7 @@ impl Authentication {
 
     /// Size of the largest request of a client that is not known yet.
     pub(crate) fn receive_max(&self, listener: &str) -> usize {
-        self.listeners.load().get(listener).map_or(usize::MAX, |login| login.receive_max)
+        self.login(listener).map_or(usize::MAX, |login| login.receive_max)
     }
 
     /// What is known while a client of this mechanism is checked.
@@ -393,7 +407,7 @@ impl Authentication {
     pub(crate) async fn keep_keys(&self, clock: Clock) {
         loop {
             let listeners = self.listeners.load_full();
-            let issuers = listeners.values().filter_map(|login| login.issuer.clone());
+            let issuers = listeners.values().flatten().filter_map(|login| login.issuer.clone());
             let _fetching: JoinSet<()> = issuers.map(|issuer| issuer.keep_keys(clock)).collect();
             self.replaced.notified().await;
         }
@@ -462,7 +476,7 @@ mod tests {
         {
             let logins = authentication.logins(&with(more)).unwrap();
             assert_eq!(
-                Arc::ptr_eq(&issuer, logins["IN"].issuer.as_ref().unwrap()),
+                Arc::ptr_eq(&issuer, logins["IN"].as_ref().unwrap().issuer.as_ref().unwrap()),
                 is_kept,
                 "{more}"
             );

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{
-    ConfigError, Layers, Target, is_list, table, validate_client_metrics_configs,
-    validate_group_configs, validate_topic_configs,
+    ConfigError, Layers, Target, is_list, is_listener_config, table,
+    validate_client_metrics_configs, validate_group_configs, validate_topic_configs,
 };
 use ottla_metadata::controller::{
     ApiError, ConfigRules, ConfigSource, EffectiveConfig, Outcome, TopicLayers,
@@ -44,7 +44,12 @@ impl ConfigRules for NodeRules {
             ConfigKind::Broker if resource.name.is_empty() => {
                 self.layers.validate_change(Target::ClusterDefault, configs)
             }
-            ConfigKind::Broker => self.layers.validate_change(Target::Broker, configs),
+            ConfigKind::Broker => {
+                // They would be checked against this node's listeners instead of the broker's.
+                let mut configs = configs.clone();
+                configs.retain(|name, _| !is_listener_config(name));
+                self.layers.validate_change(Target::Broker, &configs)
+            }
             ConfigKind::BrokerLogger => {
                 let text = "log levels are not stored";
                 return Err(ApiError::new(ErrorCode::InvalidConfig, text));

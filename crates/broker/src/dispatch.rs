@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::api;
 use crate::authentication::{Access, Outcome, is_of_access};
-use crate::node::until_security_is_applied;
+use crate::node::until_listener_may_open;
 use crate::parts::{Parts, Uses};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
@@ -82,14 +82,16 @@ impl Service for Dispatcher {
         let is_early = is_controller && node.layers.load().starts_early(listener);
         let listener = listener.to_owned();
         Box::pin(async move {
-            if !is_controller {
-                let mut phase = self.parts.node.registration.phase.subscribe();
-                // This cannot fail: the node has the sender.
-                let _ = phase.wait_for(|phase| *phase == Phase::Running).await;
-            }
-            if !is_early {
+            let ready = async {
+                if !is_controller {
+                    let mut phase = self.parts.node.registration.phase.subscribe();
+                    // This cannot fail: the node has the sender.
+                    let _ = phase.wait_for(|phase| *phase == Phase::Running).await;
+                }
                 self.parts.authorization.loaded().await;
-                until_security_is_applied(&self.parts, &listener).await;
+            };
+            if !is_early {
+                until_listener_may_open(&self.parts, &listener, ready).await;
             }
         })
     }

@@ -4,15 +4,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Layers, Loaded, Lookup, NoLookup};
+use ottla_config::{Layers, Listeners, Loaded, Lookup, NoLookup};
 use ottla_controller::lifecycle::Lifecycle;
 use ottla_controller::publisher::{Publisher, PublisherThread};
 use ottla_controller::quorum::{MetadataDiskError, QuorumThread};
 use ottla_links::{Clock, Identity, NodeContext, Phase, ProtectionError};
-use ottla_net::{BindError, Server};
+use ottla_net::{BindError, BoundListener, Server};
 use ottla_partitions::{MoverThread, OpenedDirectory, Upkeep};
 use ottla_telemetry::{self as telemetry, BoundHttp, HttpError, HttpServer};
 use ottla_types::IncarnationId;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::log_levels::LogLevels;
@@ -22,6 +23,7 @@ use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 mod assemble;
 mod catch_up;
 mod certificates;
+mod dynamic_listeners;
 mod format;
 mod listeners;
 mod metadata;
@@ -32,7 +34,7 @@ use protection::Protection;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::limit_connections;
-pub(crate) use reconfigure::{apply_security, until_security_is_applied, validate_security};
+pub(crate) use reconfigure::{apply_security, until_listener_may_open, validate_security};
 
 /// How a node is started.
 #[non_exhaustive]
@@ -183,7 +185,7 @@ impl Node {
         let Loaded { settings, config, .. } = options.loaded;
         let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
         let Protection { outgoing, authentication, authorization, certificates } =
-            Protection::read(&config)?;
+            Protection::read(&config, &settings.texts())?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates)?;
         // Configurations of two Kafka brokers on one machine name no port for metrics, so both use the default port.
@@ -221,14 +223,14 @@ impl Node {
             authorization,
             certificates,
         })?;
+        // Read before the publisher starts, which applies dynamic configs.
+        let open = parts.node.config.load().listeners.clone();
         let theirs = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply(&theirs, last, image);
         let applying = publisher.start(parts.node.clone(), apply)?;
-        let (lifecycle, mut reports) = assemble::start_reports(&parts, &listeners);
+        let (server, lifecycle, mut reports) = Self::serve(&parts, listeners, open);
         reports.push(metadata::retry_partitions(&parts, publisher));
         reports.extend(metadata_directory.as_ref().map(metadata::keep_reserve));
-        reports.extend(catch_up::complete_acl_loading(&parts));
-        let server = listeners::serve(&parts, listeners);
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
@@ -251,16 +253,37 @@ impl Node {
         })
     }
 
+    /// Registers with the controller and serves `bound`, which are the listeners of `config`.
+    fn serve(
+        parts: &Arc<Parts>,
+        bound: Vec<BoundListener>,
+        config: Listeners,
+    ) -> (Server, Option<Lifecycle>, Vec<JoinHandle<()>>) {
+        let advertised =
+            listeners::with_real_ports(&config.advertised, &listeners::addresses(&bound));
+        let advertised = watch::Sender::new(advertised);
+        let (lifecycle, mut tasks) = assemble::start_reports(parts, &bound, advertised.subscribe());
+        tasks.extend(catch_up::complete_acl_loading(parts));
+        let server = listeners::serve(parts, bound);
+        tasks.push(dynamic_listeners::follow(parts, server.listeners(), config.all, advertised));
+        (server, lifecycle, tasks)
+    }
+
     /// Names of the listeners, and the addresses that they are bound to.
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
-        self.server.addresses().iter().map(|(name, at)| (name.to_string(), *at)).collect()
+        self.server
+            .listeners()
+            .addresses()
+            .iter()
+            .map(|(name, at)| (name.to_string(), *at))
+            .collect()
     }
 
     /// Addresses of the listeners for clients.
     pub fn bootstrap_addresses(&self) -> Vec<SocketAddr> {
         let config = self.parts.node.config.load();
         let broker = |name: &str| !config.listeners.is_controller(name);
-        self.server.addresses().iter().filter(|(name, _)| broker(name)).map(|(_, at)| *at).collect()
+        self.addresses().into_iter().filter(|(name, _)| broker(name)).map(|(_, at)| at).collect()
     }
 
     /// Address of the HTTP listener, if there is one.

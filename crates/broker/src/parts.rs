@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use arc_swap::ArcSwap;
 use ottla_codec::Str;
 use ottla_config::Lookup;
 use ottla_controller::quorum::{ControllerHandle, QuorumHandle};
@@ -45,7 +46,9 @@ pub(crate) struct Parts {
     /// Decides what they may do.
     pub(crate) authorization: Authorization,
     /// Certificates of the listeners.
-    pub(crate) certificates: Certificates,
+    pub(crate) certificates: ArcSwap<Certificates>,
+    /// Notified when the configured listeners may have changed, and their security settings are loaded.
+    pub(crate) listeners_changed: tokio::sync::Notify,
     /// Creates missing topics.
     pub(crate) topic_creation: Arc<TopicCreation>,
     /// Log directories and partitions.

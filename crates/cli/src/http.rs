@@ -99,6 +99,7 @@ impl HttpArgs {
         let mut settings = TlsSettings::default();
         settings.trust_store.clone_from(&self.http_ca);
         settings.trust_store_type = StoreType::Pem;
+        settings.crl_fetcher = ottla_console::checks_revocation().then_some(ottla_net::CRL_FETCHER);
         ClientTls::client(settings)
             .map_err(|error| Failure::usage(format!("--http-ca: {}", with_causes(&error))))
     }

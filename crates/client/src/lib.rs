@@ -52,7 +52,9 @@ pub use partitioner::{partition_for_key, to_positive};
 pub use producer::{
     Acknowledged, Acks, Delivery, OutgoingRecord, Producer, ProducerOptions, ProducerStats, Receipt,
 };
-pub use security::{Security, SecurityError, certificate_hint, identity_provider};
+pub use security::{
+    Security, SecurityError, certificate_hint, identity_provider, identity_provider_with_crls,
+};
 pub use settings::{SettingError, Settings};
 pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_auth::JaasModule;
-use ottla_net::{ConnectError, Endpoint, FetchError};
-use ottla_tls::{ClientTls, TlsError, TlsSettings};
+use ottla_net::{CRL_FETCHER, ConnectError, Endpoint, FetchError};
+use ottla_tls::{ClientTls, StoreType, TlsError, TlsSettings};
 use ottla_types::Secret;
 
 use crate::connection::ConnectionOptions;
@@ -81,9 +81,25 @@ impl Security {
 /// # Errors
 /// The URL or a certificate cannot be used.
 pub fn identity_provider(url: &str, module: Option<&JaasModule>) -> Result<Endpoint, LoginError> {
+    identity_provider_with_crls(url, module, false)
+}
+
+/// As [`identity_provider`]. With `fetches_crls` the server's certificate is checked against the CRLs that it names, whatever
+/// the module says.
+///
+/// # Errors
+/// As [`identity_provider`].
+pub fn identity_provider_with_crls(
+    url: &str,
+    module: Option<&JaasModule>,
+    fetches_crls: bool,
+) -> Result<Endpoint, LoginError> {
     let mut endpoint = Endpoint::parse(url)?;
     if endpoint.is_encrypted() {
-        let option = |name: &str| Some(module?.option(name)?.expose());
+        let option = |name: &str| match name {
+            CRL_FETCH_KEY if fetches_crls => Some("true"),
+            _ => Some(module?.option(name)?.expose()),
+        };
         let tls = client_tls(option).map_err(|error| LoginError::Provider(error.to_string()))?;
         endpoint.tls = Some(tls);
     }
@@ -100,6 +116,15 @@ pub fn certificate_hint(error: &FetchError) -> &'static str {
     }
 }
 
+pub(crate) const CRL_FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
+
+/// Reads the value of [`CRL_FETCH_KEY`].
+pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
+    let Some(text) = text else { return Ok(false) };
+    let invalid = |_| TlsError::Setting(format!("{CRL_FETCH_KEY} is true or false, not {text:?}"));
+    text.trim().to_ascii_lowercase().parse().map_err(invalid)
+}
+
 /// Certificates from `ssl.*`, whose texts may be blank.
 fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls>, TlsError> {
     let mut settings =
@@ -107,6 +132,11 @@ fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls
     // Set to nothing it turns the check off.
     settings.verify_host = raw("ssl.endpoint.identification.algorithm")
         .is_none_or(|algorithm| !algorithm.trim().is_empty());
+    // A JKS or PKCS12 key store needs a password, and it may be empty.
+    if settings.key_store.is_some() && settings.key_store_type != StoreType::Pem {
+        let empty = raw("ssl.keystore.password").map(|_| Secret::default());
+        settings.key_store_password = settings.key_store_password.or(empty);
+    }
     ClientTls::client(settings).map(Arc::new)
 }
 
@@ -126,6 +156,8 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
     settings.trust_store_password = secret("ssl.truststore.password");
     settings.trust_certificates = secret("ssl.truststore.certificates");
     settings.cipher_suites = list("ssl.cipher.suites");
+    settings.crl_file = text("ottla.ssl.crl.location").map(PathBuf::from);
+    settings.crl_fetcher = fetches_crls(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
     if let Some(kind) = text("ssl.keystore.type") {
         settings.key_store_type = kind.parse()?;
     }

@@ -140,6 +140,7 @@ impl Settings {
     /// Whether a key can have an effect.
     pub fn knows(key: &str) -> bool {
         key.starts_with("ssl.")
+            || key.starts_with("ottla.ssl.")
             || key.starts_with("sasl.")
             || Self::keys().any(|known| known == key)
     }

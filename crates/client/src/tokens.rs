@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use self::proof::Proof;
 use crate::login::LoginError;
-use crate::security::{certificate_hint, identity_provider};
+use crate::security::{CRL_FETCH_KEY, certificate_hint, fetches_crls, identity_provider_with_crls};
 
 /// Where tokens come from, and the one in use. Clones share it.
 #[derive(Clone)]
@@ -88,7 +88,9 @@ impl AccessTokens {
     pub(crate) fn new(module: &JaasModule, setting: Lookup<'_, '_>) -> Result<Self, LoginError> {
         let url = setting("sasl.oauthbearer.token.endpoint.url")
             .ok_or(LoginError::NotSet("sasl.oauthbearer.token.endpoint.url"))?;
-        let mut endpoint = identity_provider(url, Some(module))?;
+        let fetches = fetches_crls(setting(CRL_FETCH_KEY));
+        let fetches = fetches.map_err(|error| LoginError::Provider(error.to_string()))?;
+        let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
         let millis = |name| number(setting, name).map(|ms| ms.map(Duration::from_millis));
         let seconds = |name| number(setting, name).map(|time| time.map(Duration::from_secs));
         // In Java 0 stands for no limit, which no login wants.

@@ -4,13 +4,14 @@ use crate::error::ConfigError;
 use crate::jaas_file;
 use crate::java_options::SystemProperties;
 use crate::provider::{Lookup, Providers};
+use crate::revocation::RevocationConfig;
 use crate::settings::Texts;
 
 /// Resolves the references to config providers. A client with SASL and no `sasl.jaas.config` gets that of the section
-/// `KafkaClient` in the JAAS file that `KAFKA_OPTS` names.
+/// `KafkaClient` in the JAAS file that `KAFKA_OPTS` names. Java's option `checkRevocation` there turns on the fetching of CRLs.
 ///
 /// # Errors
-/// A reference or the file cannot be resolved, or `KAFKA_OPTS` asks for a protection that is missing.
+/// A reference or the file cannot be resolved.
 pub fn complete_client_settings(
     mut texts: Texts,
     lookup: &dyn Lookup,
@@ -23,11 +24,11 @@ pub fn complete_client_settings(
         })
     };
     texts.iter_mut().try_for_each(|(name, text)| resolve(name, text))?;
+    if java.checks_revocation() {
+        texts.insert(RevocationConfig::FETCH_KEY.to_owned(), "true".to_owned());
+    }
     let get = |name| texts.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
     let protocol = get("security.protocol").unwrap_or_default().to_uppercase();
-    if protocol.ends_with("SSL") {
-        java.reject_revocation_checks().map_err(ConfigError::rule)?;
-    }
     if !protocol.starts_with("SASL_") {
         return Ok(texts);
     }
@@ -91,7 +92,7 @@ mod tests {
     #[test]
     fn revocation_checks_are_not_dropped_silently() {
         let option = "-Dcom.sun.net.ssl.checkRevocation=true";
-        assert!(completed(option, "security.protocol=SSL", "").contains("checkRevocation"));
+        assert_eq!(completed(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY), "true");
         assert_eq!(completed(option, "security.protocol=PLAINTEXT", ""), "");
     }
 }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use crate::broker::with_node_id;
 use crate::{
     broker::{BrokerConfig, TopicConfig},
+    dynamic_listeners::{self, is_listener_config},
     error::ConfigError,
-    key::Scope,
+    key::{Scope, Status},
     protection,
     provider::{Lookup, Providers},
     settings::{Texts, is_sensitive},
@@ -34,6 +35,8 @@ pub struct Layers {
     pub(crate) cluster: Arc<Texts>,
     pub(crate) broker: Arc<Texts>,
     merged: Arc<Texts>,
+    /// A stored security config that was left out with its whole target.
+    lost_security_config: Option<String>,
 }
 
 impl std::fmt::Debug for Layers {
@@ -52,27 +55,54 @@ impl Layers {
     pub fn new(fixed: Texts) -> Self {
         let fixed = Arc::new(with_node_id(&fixed));
         let none = Arc::new(Texts::new());
-        Self { merged: fixed.clone(), fixed, cluster: none.clone(), broker: none }
+        Self {
+            merged: fixed.clone(),
+            fixed,
+            cluster: none.clone(),
+            broker: none,
+            lost_security_config: None,
+        }
     }
 
     /// The same static settings with these dynamic configs, as the metadata log has them.
     ///
     /// Never fails, because stored configs must not stop a broker: those that are unreadable or
     /// not dynamic are left out and returned. A combination that breaks a rule leaves out the
-    /// whole target, cluster default before broker.
+    /// dynamic listeners or else a whole target, cluster default before broker. If a security config
+    /// is lost that way, [`Self::resolved`] fails.
     pub fn with_dynamic(&self, cluster: &Texts, broker: &Texts) -> (Self, Vec<ConfigError>) {
         let mut left_out = Vec::new();
         let cluster = usable(cluster, Target::ClusterDefault, &mut left_out);
         let broker = usable(broker, Target::Broker, &mut left_out);
-        let none = Texts::new();
-        for (cluster, broker) in [(&cluster, &broker), (&none, &broker), (&cluster, &none)] {
-            let layers = self.combined(cluster, broker);
-            match BrokerConfig::read(&layers.merged) {
-                Ok(_) => return (layers, left_out),
-                Err(problems) => left_out.extend(problems),
-            }
+        let (none, mut unlisted) = (Texts::new(), broker.clone());
+        unlisted.retain(|name, _| !is_listener_config(name));
+        let mut choices =
+            vec![(&cluster, &broker), (&cluster, &unlisted), (&none, &broker), (&cluster, &none)];
+        choices.dedup();
+        let mut valid = choices.into_iter().map(|(cluster, broker)| self.combined(cluster, broker));
+        let valid =
+            valid.find(|layers| layers.checked().map_err(|errors| left_out.extend(errors)).is_ok());
+        let mut layers = valid.unwrap_or_else(|| self.combined(&none, &none));
+        let first_lost = |stored: &Texts, kept: &Texts| {
+            stored
+                .keys()
+                .find(|it| !kept.contains_key(*it) && protection::is_security_config(it))
+                .cloned()
+        };
+        layers.lost_security_config =
+            first_lost(&cluster, &layers.cluster).or_else(|| first_lost(&broker, &layers.broker));
+        (layers, left_out)
+    }
+
+    /// The effective configuration, if dynamic listeners also leave alone what must be static.
+    fn checked(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
+        let config = self.config()?;
+        if self.broker.keys().any(|name| is_listener_config(name)) {
+            let fixed = BrokerConfig::read(&self.fixed)?;
+            dynamic_listeners::check_against_static(&fixed, &config)
+                .map_err(|error| vec![error])?;
         }
-        (self.combined(&none, &none), left_out)
+        Ok(config)
     }
 
     fn combined(&self, cluster: &Texts, broker: &Texts) -> Self {
@@ -87,6 +117,7 @@ impl Layers {
             cluster: Arc::new(cluster.clone()),
             broker: Arc::new(broker.clone()),
             merged: Arc::new(merged),
+            lost_security_config: None,
         }
     }
 
@@ -103,12 +134,25 @@ impl Layers {
         BrokerConfig::read(&self.merged)
     }
 
-    /// As [`Self::config`], with the references in dynamic security configs resolved. Only providers that the static settings
+    /// The configuration of [`Self::resolved`].
+    ///
+    /// # Errors
+    /// As [`Self::resolved`].
+    pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
+        self.resolved(lookup).map(|(config, _)| config)
+    }
+
+    /// As [`Self::config`] and [`Self::texts`], with the references in dynamic security configs resolved. Only providers that the static settings
     /// declare count, so that the operator decides what those who may alter configs can make the node read.
     ///
     /// # Errors
-    /// A reference cannot be resolved, or the result is invalid.
-    pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
+    /// A reference cannot be resolved, the result is invalid, or a stored security config was left out.
+    pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, Texts), ConfigError> {
+        if let Some(name) = &self.lost_security_config {
+            return Err(ConfigError::rule(format!(
+                "{name} is not applied, because the dynamic configs that it is stored with are invalid for this node"
+            )));
+        }
         let (providers, mut texts) = (Providers::declared(&self.fixed)?, (*self.merged).clone());
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
         for (name, text) in self
@@ -123,15 +167,38 @@ impl Layers {
                 )));
             }
         }
-        BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))
+        Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
     /// Why a security config has no effect on a node with this configuration, or not for every listener or mechanism.
     pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
+        if protection::is_idle(name, self.merged.get(name)?, &config.security) {
+            return Some("no listener of this node uses TLS or SASL".to_owned());
+        }
         protection::why_inert(name, &self.merged, &config.security).or_else(|| {
             let other = protection::overriding(name, &self.merged);
             other.map(|other| format!("{other} takes precedence where it applies"))
         })
+    }
+
+    /// Whether a security config without effect is still no mistake: it only selects parts of Java, has no prefix, or is for a
+    /// listener that the protocol map has and that may be added later.
+    pub fn tolerates_inert(name: &str, config: &BrokerConfig) -> bool {
+        let Some(base) = table::listener_base(name) else { return true };
+        let is_named = |listener: &String| {
+            name.starts_with(&format!("listener.name.{}.", listener.to_lowercase()))
+        };
+        let listeners = &config.listeners;
+        let is_planned = listeners.protocols.keys().any(is_named)
+            && !listeners
+                .all
+                .iter()
+                .map(|it| &it.name)
+                .chain(&listeners.controller_names)
+                .any(is_named);
+        is_planned
+            || table::broker_key(base)
+                .is_some_and(|key| matches!(key.status, Status::Meaningless(_)))
     }
 
     /// The layers with these as the dynamic configs of a target.
@@ -164,9 +231,11 @@ impl Layers {
     pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
         let layers = self.with_target(target, configs);
-        let first = |problems: Vec<ConfigError>| problems.into_iter().next();
-        if let Some(problem) = BrokerConfig::read(&layers.merged).err().and_then(first) {
-            return Err(problem);
+        let config = layers.checked().map_err(|mut errors| errors.swap_remove(0))?;
+        if configs.keys().any(|name| is_listener_config(name))
+            && let Ok(current) = self.config()
+        {
+            dynamic_listeners::check_unchanged(&current.listeners, &config.listeners, |_| true)?;
         }
         self.thread_counts(&layers)
     }
@@ -399,10 +468,42 @@ mod tests {
         assert!(check(Broker, "num.io.threads=17").contains("double the current value 8"));
         assert!(check(Broker, "num.io.threads=3").contains("at least half the current value 8"));
         assert!(check(Broker, "cordoned.log.dirs=/b").contains("must be present in log.dirs"));
-        assert_eq!(
-            check(Broker, "listeners=PLAINTEXT://:1"),
-            "Cannot update these configs dynamically: [listeners]"
-        );
+    }
+
+    #[test]
+    fn listeners_can_be_added_and_the_static_ones_stay() {
+        let own = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
+        let map = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,NEW:PLAINTEXT,PLAINTEXT";
+        for (listeners, protocol, expected) in [
+            (&*format!("{own},NEW://127.0.0.1:1"), "PLAINTEXT", "fine"),
+            (&format!("{own},OTHER://127.0.0.1:1"), "PLAINTEXT", "No security protocol defined"),
+            (&own.replace("9092", "1"), "PLAINTEXT", "Address cannot be updated"),
+            (&own.replace("9093", "1"), "PLAINTEXT", "Controller listeners cannot be updated"),
+            (own, "SSL", "Security protocol cannot be updated"),
+        ] {
+            let script = format!("listeners={listeners};{map}:{protocol}");
+            let outcome = check(Target::Broker, &script);
+            assert!(outcome.contains(expected), "{script}: {outcome}");
+            // What reaches the metadata unvalidated costs only the listeners.
+            let stored = texts(&format!("{script};ssl.client.auth=required"));
+            let (layers, left_out) = node().with_dynamic(&Texts::new(), &stored);
+            assert_eq!(left_out.is_empty(), expected == "fine", "{script}");
+            assert_eq!(layers.texts()["listeners"] == own, expected != "fine");
+            assert!(layers.resolved(&crate::NoLookup).unwrap().1.contains_key("ssl.client.auth"));
+        }
+    }
+
+    #[test]
+    fn a_security_config_that_is_left_out_does_not_fall_back_silently() {
+        let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
+        let resolved = |more| {
+            let (layers, _) =
+                node().with_dynamic(&Texts::new(), &texts(&format!("{invalid};{more}")));
+            layers.resolved_config(&crate::NoLookup).map_err(|error| error.to_string())
+        };
+        assert!(resolved("log.retention.ms=7").is_ok());
+        let error = resolved("ssl.client.auth=required").unwrap_err();
+        assert!(error.starts_with("ssl.client.auth is not applied"), "{error}");
     }
 
     #[test]

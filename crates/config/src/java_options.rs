@@ -36,15 +36,9 @@ impl SystemProperties {
         Some(path.strip_prefix("file:").unwrap_or(path)).filter(|path| !path.is_empty())
     }
 
-    /// Fails if Java would check certificates for revocation, which a user of TLS must not lose silently.
-    pub(crate) fn reject_revocation_checks(&self) -> Result<(), String> {
-        match self.0.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
-            true => Err(format!(
-                "KAFKA_OPTS has -D{CHECK_REVOCATION}=true, and Ottla cannot check certificates for revocation; remove the \
-                 option to run without that check"
-            )),
-            false => Ok(()),
-        }
+    /// Whether Java would check certificates for revocation.
+    pub(crate) fn checks_revocation(&self) -> bool {
+        self.0.get(CHECK_REVOCATION).is_some_and(|it| unquoted(it).eq_ignore_ascii_case("true"))
     }
 
     /// Replaces each `${name}` in the inside of a quoted JAAS value, as Java does; `None` if a property is not set, or if

@@ -241,7 +241,7 @@ impl Key {
     pub fn is_of_secure_listeners(&self) -> bool {
         let others =
             ["connections.max.reauth.ms", "delegation.token.secret.key", "security.providers"];
-        let prefixes = ["ssl.", "sasl."];
+        let prefixes = ["ssl.", "sasl.", "ottla.ssl."];
         prefixes.iter().any(|prefix| self.name.starts_with(prefix)) || others.contains(&self.name)
     }
 

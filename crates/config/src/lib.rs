@@ -22,6 +22,7 @@ mod client;
 mod defaults;
 mod describe;
 mod dynamic;
+mod dynamic_listeners;
 mod encoding;
 mod env;
 mod error;
@@ -35,6 +36,7 @@ pub mod properties;
 mod protection;
 mod provider;
 mod reader;
+mod revocation;
 mod rules;
 mod settings;
 mod suggest;
@@ -56,6 +58,7 @@ pub use broker::{
 pub use client::complete_client_settings;
 pub use describe::{Described, Provided, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
+pub use dynamic_listeners::is_listener_config;
 pub use env::key_of as key_of_variable;
 pub use error::ConfigError;
 pub use explain::{explain, page};
@@ -66,6 +69,7 @@ pub use load::{
 pub use ottla_types::HostPort;
 pub use protection::is_security_config;
 pub use provider::{Lookup, NoLookup};
+pub use revocation::RevocationConfig;
 pub use settings::{Origin, Setting, Settings, Texts, is_sensitive};
 pub use suggest::nearest;
 pub use topic::{

@@ -16,6 +16,7 @@ use crate::{
     properties,
     protection::{self, AUTHORIZER_KEYS},
     provider::{Lookup, Providers},
+    revocation::RevocationConfig,
     settings::{Origin, Setting, Settings},
     suggest, table,
 };
@@ -164,13 +165,6 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loading.loopback();
     let texts = loading.settings.texts();
     let config = BrokerConfig::read(&texts);
-    let has_tls =
-        |it: &BrokerConfig| it.security.listeners.values().any(|it| it.protocol.has_tls());
-    if config.as_ref().is_ok_and(has_tls)
-        && let Err(text) = system_properties(input, lookup).reject_revocation_checks()
-    {
-        loading.problem(ConfigError::rule(text));
-    }
     match config {
         Ok(config) if loading.problems.is_empty() => {
             loading.doubts(&config);
@@ -213,6 +207,7 @@ impl Loading {
         loading.command_line(input);
         loading.built_in(input);
         loading.login_modules(input, lookup);
+        loading.revocation(input, lookup);
         loading.references(lookup);
         loading
     }
@@ -305,6 +300,14 @@ impl Loading {
                 let error = ConfigError::rule(format!("{path}, which KAFKA_OPTS names: {error}"));
                 self.problems.push(Problem { origin: None, error });
             }
+        }
+    }
+
+    /// Java's option takes precedence over the key, so that no setting turns off a check that Kafka would make.
+    fn revocation(&mut self, input: &Input, lookup: &dyn Lookup) {
+        if system_properties(input, lookup).checks_revocation() {
+            let origin = Origin::Env { variable: "KAFKA_OPTS".to_owned() };
+            self.settings.set(RevocationConfig::FETCH_KEY, "true", origin);
         }
     }
 

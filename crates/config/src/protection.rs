@@ -7,6 +7,7 @@ use crate::{
     address::SecurityProtocol,
     broker::SecurityConfig,
     key::{Key, Status},
+    revocation::RevocationConfig,
     settings::Texts,
     table,
     value::Value,
@@ -64,7 +65,7 @@ pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> O
         return Some(format!("{} applies to the whole node, and takes no prefix", key.name));
     }
     let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
-        "ssl" => ("TLS", SecurityProtocol::has_tls),
+        "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
         "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
         _ => return None,
     };
@@ -136,6 +137,7 @@ pub(crate) const MECHANISMS: &[&str] =
 
 const NODE_WIDE: &[&str] = &[
     "delegation.token.secret.key",
+    RevocationConfig::FETCH_KEY,
     "sasl.mechanism.controller.protocol",
     "sasl.mechanism.inter.broker.protocol",
 ];

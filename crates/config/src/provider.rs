@@ -41,6 +41,8 @@ enum Kind {
     Env,
     File,
     Directory,
+    /// Strimzi declares its provider in every file, so only a reference to it is an error.
+    Kubernetes,
 }
 
 #[derive(Clone, Debug)]
@@ -123,6 +125,11 @@ impl Providers {
 
 impl Provider {
     fn look_up(&self, inner: &str, lookup: &dyn Lookup) -> Result<String, String> {
+        if self.kind == Kind::Kubernetes {
+            return Err("Ottla cannot read the Kubernetes API: mount the secret, and refer to its file through a \
+                        DirectoryConfigProvider"
+                .to_owned());
+        }
         if self.kind == Kind::Env {
             if self.variables.as_ref().is_some_and(|pattern| !pattern.is_match(inner)) {
                 return Err(format!("{inner} does not match allowlist.pattern"));
@@ -150,6 +157,9 @@ fn kind_of(name: &str, texts: &Texts) -> Result<Kind, ConfigError> {
         Some("EnvVarConfigProvider") => Ok(Kind::Env),
         Some("FileConfigProvider") => Ok(Kind::File),
         Some("DirectoryConfigProvider") => Ok(Kind::Directory),
+        Some("KubernetesSecretConfigProvider" | "KubernetesConfigMapConfigProvider") => {
+            Ok(Kind::Kubernetes)
+        }
         _ => {
             let reason = "Java classes cannot be loaded; Kafka's EnvVarConfigProvider, \
                           FileConfigProvider and DirectoryConfigProvider exist here";
@@ -264,6 +274,12 @@ mod tests {
         assert!(check(&[("config.providers", "v")], "x").starts_with("! Missing required"));
         let vault = [("config.providers", "v"), ("config.providers.v.class", "a.VaultProvider")];
         assert!(check(&vault, "x").contains("Java classes cannot be loaded"));
+        let strimzi = [
+            ("config.providers", "k"),
+            ("config.providers.k.class", "a.KubernetesSecretConfigProvider"),
+        ];
+        assert_eq!(check(&strimzi, "x"), "unchanged");
+        assert!(check(&strimzi, "${k:space/name:key}").contains("mount the secret"));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! No security setting is ignored silently.
 
-use ottla_config::{Check, Input, Key, Kind, Loaded, NoLookup, Rejected, load, table};
+use ottla_config::{
+    Check, Input, Key, Kind, Loaded, NoLookup, Rejected, RevocationConfig, load, table,
+};
 
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
     controller.quorum.voters=1@localhost:2\nlisteners=A://localhost:1,C://localhost:2\ninter.broker.listener.name=A\n\
@@ -31,7 +33,10 @@ fn other_value(key: &Key) -> String {
 
 #[test]
 fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
-    let before = loaded("").unwrap().config.security;
+    let effect = |it: &Loaded| {
+        (it.config.security.clone(), RevocationConfig::of_listener(&it.settings.texts(), "A"))
+    };
+    let before = effect(&loaded("").unwrap());
     let is_of_security =
         |key: &&Key| key.is_of_secure_listeners() || key.name.starts_with("delegation.");
     let keys = Vec::from_iter(table::broker_keys().filter(is_of_security));
@@ -56,7 +61,7 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
                     .any(|it| it.to_string().contains(&format!("{name} has no effect")))
             };
             if loaded(&format!("{name}={value}"))
-                .is_ok_and(|it| it.config.security == before && !is_reported(&it))
+                .is_ok_and(|it| effect(&it) == before && !is_reported(&it))
             {
                 ignored.push(name);
             }

@@ -16,3 +16,8 @@ impl Lookup for SystemLookup {
         std::fs::read(path).map(|bytes| decode(&bytes)).map_err(|error| error.to_string())
     }
 }
+
+/// Whether `KAFKA_OPTS` asks for revocation checks, for HTTPS connections that have no client settings.
+pub fn checks_revocation() -> bool {
+    ottla_config::RevocationConfig::is_set_for_java(&SystemLookup)
+}

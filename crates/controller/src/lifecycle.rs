@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_codec::Str;
@@ -39,7 +40,7 @@ fn words(phase: Phase) -> &'static str {
 }
 
 /// An address that this broker advertises, with the port it really has.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertised {
     /// Name of the listener.
     pub name: String,
@@ -57,8 +58,8 @@ pub struct Start {
     pub replicas: Arc<ReplicaManager>,
     /// Reaches the controller.
     pub forwarder: Forwarder,
-    /// Where clients reach this broker.
-    pub listeners: Vec<Advertised>,
+    /// Where clients reach this broker. A change amends the registration.
+    pub listeners: watch::Receiver<Vec<Advertised>>,
     /// Epoch of the last run, if it stopped cleanly.
     pub previous_epoch: Option<BrokerEpoch>,
 }
@@ -76,7 +77,15 @@ impl Lifecycle {
         let node = start.replicas.node.clone();
         let (stop, stopping) = watch::channel(false);
         let published = node.published.subscribe();
-        let driver = Driver { start, node: node.clone(), stopping, published };
+        let listeners = start.listeners.borrow().clone();
+        let driver = Driver {
+            start,
+            node: node.clone(),
+            stopping,
+            published,
+            listeners,
+            was_running: false,
+        };
         Self { node, stop, task: tokio::spawn(driver.run()) }
     }
 
@@ -105,6 +114,10 @@ struct Driver {
     stopping: watch::Receiver<bool>,
     /// Offset up to which metadata is effective here.
     published: watch::Receiver<Offset>,
+    /// Those of the registration.
+    listeners: Vec<Advertised>,
+    /// Whether the listeners have been opened.
+    was_running: bool,
 }
 
 enum Event {
@@ -159,14 +172,7 @@ impl Driver {
                     if *self.node.registration.phase.borrow() == Phase::Stopped {
                         return;
                     }
-                    if self.lacks_directories() {
-                        match self.try_to_register().await {
-                            Ok(newest) => epoch = newest,
-                            Err(error) => {
-                                tracing::warn!(%error, "log directories were not registered, trying again")
-                            }
-                        }
-                    }
+                    self.amend_registration(&mut epoch).await;
                     let interval = self.pause(stopping);
                     match self.select(interval).await {
                         Event::Beat | Event::Stop => {}
@@ -188,6 +194,22 @@ impl Driver {
                     self.check_directories(&mut failures);
                     tokio::time::sleep(BACKOFF_MAX).await;
                 }
+            }
+        }
+    }
+
+    /// Registers again, which keeps the epoch, if log directories are missing or listeners have changed.
+    async fn amend_registration(&mut self, epoch: &mut i64) {
+        let listeners = self.start.listeners.borrow_and_update().clone();
+        if !self.lacks_directories() && listeners == self.listeners {
+            return;
+        }
+        let registered = std::mem::replace(&mut self.listeners, listeners);
+        match self.try_to_register().await {
+            Ok(newest) => *epoch = newest,
+            Err(error) => {
+                self.listeners = registered;
+                tracing::warn!(%error, "log directories or listeners were not registered, trying again");
             }
         }
     }
@@ -248,6 +270,7 @@ impl Driver {
                 if changed.is_err() { std::future::pending::<()>().await; }
                 Event::Stop
             }
+            Ok(()) = self.start.listeners.changed() => Event::Beat,
             _ = self.published.changed(), if catching_up => Event::Beat,
             () = self.start.replicas.directories.beat_soon.notified() => Event::Beat,
             () = self.start.replicas.directories.assignments_ready(), if assigns => Event::Assignments,
@@ -329,7 +352,7 @@ impl Driver {
 
     fn registration(&self) -> BrokerRegistrationRequest {
         let node = &self.node;
-        let listeners = self.start.listeners.iter().map(|listener| Listener {
+        let listeners = self.listeners.iter().map(|listener| Listener {
             name: Str::from(listener.name.as_str()),
             host: Str::from(listener.host.as_str()),
             port: listener.port,
@@ -372,13 +395,17 @@ impl Driver {
         let (image, replicas) = (self.node.image.load_full(), &self.start.replicas);
         let cordons = image.metadata_version().is_some_and(MetadataVersion::cordoned_directories);
         let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();
+        let registration = &self.node.registration;
+        self.was_running |= *registration.phase.borrow() == Phase::Running;
+        let is_unreachable =
+            !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
             current_metadata_offset: published - 1,
             want_fence: !stopping
                 && !image.is_active(self.node.id())
-                && replicas.must_stay_fenced(&image),
+                && (is_unreachable || replicas.must_stay_fenced(&image)),
             want_shut_down: stopping,
             offline_log_dirs: ids(replicas.directories.offline_directories()),
             cordoned_log_dirs: cordons.then(|| ids(replicas.directories.cordoned_directories())),

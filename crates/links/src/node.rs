@@ -1,7 +1,7 @@
 //! What every part of a node reads: who it is, the time, its configuration, and the metadata.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Layers};
@@ -135,6 +135,8 @@ pub enum Phase {
 pub struct Registration {
     /// The broker's phase.
     pub phase: watch::Sender<Phase>,
+    /// Whether an advertised listener cannot open, so that a starting broker must not be unfenced.
+    pub has_closed_listener: AtomicBool,
     /// Epoch of the registration, or -1.
     epoch: AtomicI64,
     /// When the controller last answered a heartbeat, in nanoseconds of this process.
@@ -144,7 +146,12 @@ pub struct Registration {
 impl Default for Registration {
     fn default() -> Self {
         let phase = watch::channel(Phase::Starting).0;
-        Self { phase, epoch: AtomicI64::new(-1), heard: AtomicU64::new(0) }
+        Self {
+            phase,
+            has_closed_listener: AtomicBool::new(false),
+            epoch: AtomicI64::new(-1),
+            heard: AtomicU64::new(0),
+        }
     }
 }
 

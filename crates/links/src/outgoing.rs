@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_client::{Login, LoginError, Security};
-use ottla_config::{BrokerConfig, ClientAuth, ListenerSecurity, TlsConfig};
+use ottla_config::{
+    BrokerConfig, ClientAuth, ListenerSecurity, RevocationConfig, Texts, TlsConfig,
+};
 use ottla_tls::{ClientTls, TlsError, TlsSettings};
 use ottla_types::Secret;
 
@@ -43,11 +45,11 @@ pub enum ProtectionProblem {
 }
 
 impl Outgoing {
-    /// Reads the settings of the listener for brokers and of that for controllers.
+    /// Reads the settings of the listener for brokers and of that for controllers. `config` is made from `texts`.
     ///
     /// # Errors
     /// A store or a login cannot be used.
-    pub fn of_node(config: &BrokerConfig) -> Result<Self, ProtectionError> {
+    pub fn of_node(config: &BrokerConfig, texts: &Texts) -> Result<Self, ProtectionError> {
         let inter_broker = config.roles.broker.then_some(&config.listeners.inter_broker);
         let (controllers, config) = (config.listeners.controller_names.first(), &config.security);
         let to = |listener: Option<&String>, mechanism: &str| {
@@ -56,7 +58,7 @@ impl Outgoing {
             else {
                 return Ok(Security::default());
             };
-            protection(security, mechanism)
+            protection(security, &RevocationConfig::of_listener(texts, listener), mechanism)
                 .map_err(|reason| ProtectionError { listener: listener.clone(), reason })
         };
         Ok(Self {
@@ -66,10 +68,14 @@ impl Outgoing {
     }
 }
 
-fn protection(security: &ListenerSecurity, mechanism: &str) -> Result<Security, ProtectionProblem> {
+fn protection(
+    security: &ListenerSecurity,
+    revocation: &RevocationConfig,
+    mechanism: &str,
+) -> Result<Security, ProtectionProblem> {
     let mut found = Security::default();
     if security.protocol.has_tls() {
-        found.tls = Some(Arc::new(ClientTls::client(tls_settings(&security.tls)?)?));
+        found.tls = Some(Arc::new(ClientTls::client(tls_settings(&security.tls, revocation)?)?));
     }
     if security.protocol.has_sasl() {
         let mechanism = mechanism.to_uppercase();
@@ -89,7 +95,10 @@ fn protection(security: &ListenerSecurity, mechanism: &str) -> Result<Security, 
 ///
 /// # Errors
 /// A type of store is unknown.
-pub fn tls_settings(config: &TlsConfig) -> Result<TlsSettings, TlsError> {
+pub fn tls_settings(
+    config: &TlsConfig,
+    revocation: &RevocationConfig,
+) -> Result<TlsSettings, TlsError> {
     let mut settings = TlsSettings::default();
     settings.key_store = config.key_store.location.as_ref().map(PathBuf::from);
     settings.key_store_type = config.key_store.kind.parse()?;
@@ -111,5 +120,7 @@ pub fn tls_settings(config: &TlsConfig) -> Result<TlsSettings, TlsError> {
     settings.verify_host = config.checks_host;
     settings.allow_dn_changes = config.allows_dn_changes;
     settings.allow_san_changes = config.allows_san_changes;
+    settings.crl_file = revocation.file.as_ref().map(PathBuf::from);
+    settings.crl_fetcher = revocation.fetches.then_some(ottla_net::CRL_FETCHER);
     Ok(settings)
 }

@@ -5,7 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use ottla_tls::rustls::{self, pki_types::CertificateDer};
-use ottla_tls::{ServerTls, cipher_suite_name, distinguished_name, protocol_name};
+use ottla_tls::{
+    ServerTls, cipher_suite_name, distinguished_name, handshake_error_text, protocol_name,
+};
 use tokio::net::TcpStream;
 
 use crate::transport::Socket;
@@ -166,6 +168,6 @@ fn explain(error: &rustls::Error) -> String {
         }
         rustls::Error::AlertReceived(alert) => format!("the peer refuses: {alert:?}"),
         rustls::Error::NoCertificatesPresented => "the client has no certificate".to_owned(),
-        other => other.to_string(),
+        other => handshake_error_text(other),
     }
 }

@@ -81,7 +81,7 @@ pub enum FetchError {
     /// The answer is no document.
     #[error("it answers with status {0}{redirect}", redirect = redirect(*.0))]
     Status(u16),
-    /// The answer or the file is longer than a mebibyte.
+    /// The answer or the file is longer than [`Endpoint::answer_max`].
     #[error("it is longer than {0} bytes")]
     TooLong(usize),
     /// The answer takes too long.
@@ -179,8 +179,8 @@ impl Endpoint {
     /// See [`FetchError`].
     pub async fn get(&self) -> Result<Bytes, FetchError> {
         if let Place::File(path) = &self.place {
-            let path = path.clone();
-            let read = tokio::task::spawn_blocking(move || read_file(&path)).await;
+            let (path, max) = (path.clone(), self.answer_max);
+            let read = tokio::task::spawn_blocking(move || read_file(&path, max)).await;
             return read.unwrap_or_else(|error| Err(FetchError::File(error.into())));
         }
         let answer = self.exchange(Request::get(self.path()), Bytes::new()).await?;
@@ -310,12 +310,12 @@ impl Place {
     }
 }
 
-fn read_file(path: &std::path::Path) -> Result<Bytes, FetchError> {
+fn read_file(path: &std::path::Path, max: usize) -> Result<Bytes, FetchError> {
     let length = std::fs::metadata(path).map_err(FetchError::File)?.len();
-    if usize::try_from(length).is_ok_and(|length| length <= DOCUMENT_MAX) {
+    if usize::try_from(length).is_ok_and(|length| length <= max) {
         Ok(std::fs::read(path).map_err(FetchError::File)?.into())
     } else {
-        Err(FetchError::TooLong(DOCUMENT_MAX))
+        Err(FetchError::TooLong(max))
     }
 }
 

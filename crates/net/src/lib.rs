@@ -14,9 +14,12 @@
 
 #![doc = include_str!("../README.md")]
 
+mod acceptors;
+mod blocking;
 mod budget;
 mod buffer;
 mod connection;
+mod crl_cache;
 mod frame;
 mod handshake;
 mod handshake_pool;
@@ -32,7 +35,10 @@ mod stats;
 mod stream;
 mod transport;
 
+pub use acceptors::ListenersHandle;
+pub use blocking::run_blocking;
 pub use budget::{MemoryBudget, MemoryPermit};
+pub use crl_cache::CRL_FETCHER;
 pub use frame::FrameError;
 pub use handshake::TlsPeer;
 pub use http::{Endpoint, FetchError, HttpAnswer, InvalidUrl};

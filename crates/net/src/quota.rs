@@ -132,6 +132,21 @@ impl Quota {
         self.limits = limits;
     }
 
+    /// The index of a listener that is added. One that comes back has its old index and group.
+    pub(crate) fn add_gate(&mut self, gate: Gate) -> usize {
+        self.gates.iter().position(|known| known.name == gate.name).unwrap_or_else(|| {
+            self.gates.push(gate);
+            self.per_gate.push(0);
+            self.gate_pace.push(Pace::default());
+            self.gates.len() - 1
+        })
+    }
+
+    /// The connections of a listener.
+    pub(crate) fn connections_of(&self, gate: usize) -> impl Iterator<Item = u64> {
+        self.connections.iter().filter(move |(_, counted)| counted.gate == gate).map(|(id, _)| *id)
+    }
+
     #[cfg(test)]
     fn count(&self) -> usize {
         self.connections.len()

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use crate::acceptors::ListenersHandle;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::connection::{Activity, Connection, DrainSignal, Limits, Shared};
@@ -73,7 +74,7 @@ pub struct Server {
     stats: Arc<NetStats>,
     budget: MemoryBudget,
     draining: watch::Sender<bool>,
-    acceptors: Vec<JoinHandle<()>>,
+    listeners: ListenersHandle,
     open: Arc<OpenConnections>,
 }
 
@@ -113,12 +114,13 @@ impl Server {
             },
         });
         let ids = Arc::new(AtomicU64::new(0));
-        let acceptors = listeners.into_iter().enumerate().map(|(index, listener)| {
+        let table = Arc::clone(&open);
+        let start = move |listener, index| {
             let acceptor = Acceptor {
                 listener,
                 index,
                 shared: Arc::clone(&shared),
-                open: Arc::clone(&open),
+                open: Arc::clone(&table),
                 ids: Arc::clone(&ids),
                 drained: drained.clone(),
             };
@@ -127,12 +129,16 @@ impl Server {
                 ready.await;
                 acceptor.run().await;
             })
-        });
-        let acceptors = acceptors.collect();
-        Self { addresses, stats, budget, draining, acceptors, open }
+        };
+        let handle = ListenersHandle::new(Box::new(start), limits.clone());
+        listeners
+            .into_iter()
+            .enumerate()
+            .for_each(|(index, listener)| handle.add_at(listener, index));
+        Self { addresses, stats, budget, draining, listeners: handle, open }
     }
 
-    /// Names of the listeners, and the addresses that they are bound to.
+    /// Names of the listeners that it was started with, and the addresses that they were bound to.
     pub fn addresses(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses
     }
@@ -152,12 +158,16 @@ impl Server {
         LimitsHandle(Arc::clone(&self.open))
     }
 
+    /// A handle that adds and removes listeners.
+    pub fn listeners(&self) -> ListenersHandle {
+        self.listeners.clone()
+    }
+
     /// Stops accepting and reading, waits until the requests in flight are answered, and closes the remaining
     /// connections after `patience`.
-    pub async fn shutdown(mut self, patience: Duration) -> DrainReport {
+    pub async fn shutdown(self, patience: Duration) -> DrainReport {
         self.draining.send_replace(true);
-        for acceptor in std::mem::take(&mut self.acceptors) {
-            acceptor.abort();
+        for acceptor in self.listeners.stop() {
             // The port is free once the task with its socket has ended.
             let _ = acceptor.await;
         }
@@ -168,9 +178,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        for acceptor in &self.acceptors {
-            acceptor.abort();
-        }
+        self.listeners.stop();
         self.open.cut_all();
     }
 }
@@ -182,12 +190,18 @@ pub struct LimitsHandle(Arc<OpenConnections>);
 impl LimitsHandle {
     /// The limits of a server that is not started yet; see [`Server::start_within`].
     pub fn new(listeners: &[BoundListener], limits: ConnectionLimits) -> Self {
-        let gates = listeners.iter().map(|listener| Gate {
-            name: listener.options.name.clone(),
-            group: listener.options.group,
-            protected: listener.options.protected,
-        });
-        Self(Arc::new(OpenConnections::new(limits, gates.collect())))
+        Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(gate).collect())))
+    }
+
+    /// The index under which the connections of an added listener are counted.
+    pub(crate) fn index_of(&self, listener: &BoundListener) -> usize {
+        self.0.table.lock().quota.add_gate(gate(listener))
+    }
+
+    pub(crate) fn close_connections_of(&self, index: usize) {
+        let table = self.0.table.lock();
+        let open = table.quota.connections_of(index).filter_map(|id| table.open.get(&id));
+        open.filter_map(|open| open.task.as_ref()).for_each(JoinHandle::abort);
     }
 
     /// Applies these limits from now on. If there are more connections than a smaller `total_max` allows, those without
@@ -201,6 +215,11 @@ impl LimitsHandle {
         drop(table);
         self.0.changed.notify_waiters();
     }
+}
+
+fn gate(listener: &BoundListener) -> Gate {
+    let options = &listener.options;
+    Gate { name: options.name.clone(), group: options.group, protected: options.protected }
 }
 
 /// Open connections and their limits.

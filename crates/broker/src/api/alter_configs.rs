@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
-use ottla_config::{Target, is_list, is_security_config, table};
+use ottla_config::{Target, is_list, is_listener_config, is_security_config, table};
 use ottla_links::Forwarder;
 use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_partitions::Refusal;
@@ -260,14 +260,7 @@ fn preprocess(
                     let right = ctx.check_cluster();
                     right.map_err(|code| Refusal::with_text(code, code.message()))?;
                     let (name, changes) = (resource.name, &resource.changes);
-                    broker_loggers::alter(
-                        &parts.node,
-                        parts.log_levels.as_ref(),
-                        name,
-                        changes,
-                        validate_only,
-                    )
-                    .map(|()| true)
+                    broker_loggers::alter(parts, ctx, name, changes, validate_only).map(|()| true)
                 }
                 Some(ConfigKind::Broker) => {
                     check_broker(parts, ctx, resource, ground).map(|()| false)
@@ -341,7 +334,7 @@ fn check_broker(
     let changed = layers.with_target(target, &configs);
     // AlterConfigs also removes the configs that it does not name.
     let removes = |name: &String| {
-        is_security_config(name) && layers.texts().get(name) != changed.texts().get(name)
+        affects_listeners(name) && layers.texts().get(name) != changed.texts().get(name)
     };
     if !changes_security(asked) && !layers.texts().keys().any(removes) {
         return Ok(());
@@ -356,7 +349,33 @@ fn check_broker(
 
 fn changes_security(asked: &AlteredResource<'_>) -> bool {
     asked.kind == ConfigKind::Broker.code()
-        && asked.changes.iter().any(|change| is_security_config(change.name))
+        && asked.changes.iter().any(|change| affects_listeners(change.name))
+}
+
+fn affects_listeners(name: &str) -> bool {
+    is_security_config(name) || is_listener_config(name)
+}
+
+/// For a request that a client has sent straight to this controller: rejects changes of this node's own security configs that
+/// it could not apply. No broker has validated them.
+pub(crate) fn check_own_security<Q: AlterRequest>(
+    parts: &Parts,
+    ctx: &RequestContext,
+    request: &mut Q,
+) -> Vec<(Named, Verdict)> {
+    let own = parts.node.id().to_string();
+    let check = |asked: &AlteredResource<'_>| {
+        let is_checked = !ctx.forwarded && asked.name == own && changes_security(asked);
+        let refusal = is_checked.then(|| check_broker(parts, ctx, asked, Q::GROUND).err())??;
+        Some((
+            (asked.kind, Str::from(asked.name)),
+            (refusal.code.code(), refusal.text().map(Str::from)),
+        ))
+    };
+    let rejected = Vec::from_iter(request.resources().iter().map(check));
+    let mut verdicts = rejected.iter();
+    request.retain(|| verdicts.next().is_some_and(Option::is_none));
+    rejected.into_iter().flatten().collect()
 }
 
 fn changed_list(

@@ -11,6 +11,8 @@ use ottla_types::ErrorCode;
 
 use super::alter_configs::Change;
 use crate::log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
+use crate::parts::Parts;
+use crate::request::RequestContext;
 
 /// Where the value of a logger comes from, on the wire.
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
@@ -37,20 +39,23 @@ pub(super) fn describe(
 
 /// Checks all changes, then makes them unless the request only validates.
 pub(crate) fn alter(
-    node: &NodeContext,
-    log_levels: Option<&Arc<dyn LogLevels>>,
+    parts: &Parts,
+    ctx: &RequestContext,
     name: &str,
     changes: &[Change<'_>],
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    check_id(name, node, "Node")?;
-    let Some(levels) = log_levels else {
+    check_id(name, &parts.node, "Node")?;
+    let Some(levels) = &parts.log_levels else {
         let text = "the levels of this process cannot be changed".to_owned();
         return Err(Refusal::with_string(ErrorCode::InvalidConfig, text));
     };
     let changes = checked(&**levels, changes)?;
     if !validate_only {
         for (logger, level) in changes {
+            // First, because the change may turn the audit log off.
+            let name = level.map_or("its default", LogLevel::name);
+            ctx.rights.log_change(format_args!("set the level of logger {logger:?} to {name}"));
             levels.set(logger, level);
             let level = level.map(LogLevel::name);
             tracing::warn!(logger, level, "the level of a logger was changed");

@@ -11,7 +11,7 @@ use arc_swap::ArcSwapOption;
 use ottla_auth::{
     JaasModule, JsonWebKeys, KeyRefresh, OAuthError, OAuthToken, RefreshTimes, SignedTokens,
 };
-use ottla_client::{certificate_hint, identity_provider};
+use ottla_client::{certificate_hint, identity_provider_with_crls};
 use ottla_config::IssuerConfig;
 use ottla_links::Clock;
 use ottla_net::Endpoint;
@@ -45,10 +45,12 @@ impl Issuer {
         listener: &str,
         config: &IssuerConfig,
         module: Option<&JaasModule>,
+        fetches_crls: bool,
     ) -> Result<Self, String> {
-        let endpoint = identity_provider(&config.keys_url, module).map_err(|error| {
-            format!("sasl.oauthbearer.jwks.endpoint.url of listener {listener}: {error}")
-        })?;
+        let endpoint = identity_provider_with_crls(&config.keys_url, module, fetches_crls)
+            .map_err(|error| {
+                format!("sasl.oauthbearer.jwks.endpoint.url of listener {listener}: {error}")
+            })?;
         let unchecked = [
             (config.audiences.is_empty(), "sasl.oauthbearer.expected.audience"),
             (config.name.is_none(), "sasl.oauthbearer.expected.issuer"),

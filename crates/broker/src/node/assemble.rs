@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use ottla_config::Lookup;
 use ottla_controller::controller_registration;
-use ottla_controller::lifecycle::{self, Lifecycle};
+use ottla_controller::lifecycle::{self, Advertised, Lifecycle};
 use ottla_controller::publisher::Publisher;
 use ottla_controller::quorum::{MembershipStart, QuorumThread, keep_membership};
 use ottla_coordinators::Coordinators;
@@ -16,10 +17,11 @@ use ottla_net::{BoundListener, LimitsHandle};
 use ottla_partitions::{Found, Machine, ReplicaManager};
 use ottla_telemetry::{RequestStats, Telemetry};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::listeners::{
-    advertised, connection_limits, own_controller, request_memory, with_real_ports,
+    addresses, connection_limits, own_controller, request_memory, with_real_ports,
 };
 use super::metadata::{OpenedMetadata, start_quorum};
 use super::{Certificates, StartError};
@@ -95,7 +97,8 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
         controller,
         authentication,
         authorization,
-        certificates,
+        certificates: ArcSwap::from_pointee(certificates),
+        listeners_changed: tokio::sync::Notify::new(),
         topic_creation: Arc::new(TopicCreation::new(node.clone(), forwarder.clone())),
         forwarder,
         replicas,
@@ -120,6 +123,7 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
 pub(super) fn start_reports(
     parts: &Parts,
     bound: &[BoundListener],
+    advertised: watch::Receiver<Vec<Advertised>>,
 ) -> (Option<Lifecycle>, Vec<JoinHandle<()>>) {
     let (node, forwarder) = (&parts.node, &parts.forwarder);
     let config = node.config.load();
@@ -128,7 +132,7 @@ pub(super) fn start_reports(
         reports.push(controller_registration::start(controller_registration::Start {
             node: node.clone(),
             forwarder: forwarder.clone(),
-            listeners: with_real_ports(&config.listeners.advertised_controller, bound),
+            listeners: with_real_ports(&config.listeners.advertised_controller, &addresses(bound)),
         }));
         reports.push(keep_membership(MembershipStart {
             node: node.clone(),
@@ -142,7 +146,7 @@ pub(super) fn start_reports(
         Lifecycle::start(lifecycle::Start {
             replicas: parts.replicas.clone(),
             forwarder: forwarder.clone(),
-            listeners: advertised(&config, bound),
+            listeners: advertised,
             previous_epoch: parts.replicas.directories.previous_epoch(),
         })
     });

@@ -1,10 +1,10 @@
 //! The certificates of listeners: read at the start, read again when they are renewed, and watched for their end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, RevocationConfig, Texts};
 use ottla_links::{ProtectionError, tls_settings};
 use ottla_metrics::{Registry, label, table};
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
@@ -25,30 +25,69 @@ pub(crate) type Certificates = BTreeMap<String, Arc<ServerTls>>;
 /// Among them the HTTP listener has the name of its key, which no other listener can have.
 pub(super) const HTTP: &str = "ottla.http.listener";
 
-/// Reads the certificates of all listeners.
-pub(super) fn read(config: &BrokerConfig) -> Result<Certificates, ProtectionError> {
+/// The settings of each listener that uses TLS. `config` is made from `texts`.
+pub(super) fn settings<'a>(
+    config: &'a BrokerConfig,
+    texts: &'a Texts,
+) -> impl Iterator<Item = (&'a str, Result<TlsSettings, TlsError>)> {
     let all = config.listeners.all.iter().filter(|listener| listener.protocol.has_tls());
     let secured = all.filter_map(|listener| {
-        let security = config.security.listeners.get(&listener.name)?;
-        Some((listener.name.as_str(), &security.tls))
+        let (name, security) = config.security.listeners.get_key_value(&listener.name)?;
+        Some((
+            name.as_str(),
+            tls_settings(&security.tls, &RevocationConfig::of_listener(texts, name)),
+        ))
     });
     let http = config.http.tls.as_ref().filter(|_| config.http_listener.is_some());
-    secured
-        .chain(http.map(|tls| (HTTP, tls)))
-        .map(|(name, tls)| {
-            let warn = |settings: &TlsSettings| {
-                for suite in settings.ignored_cipher_suites() {
-                    tracing::warn!(listener = name, suite, "ssl.cipher.suites names an unknown or outdated suite; clients that have only this one cannot connect");
-                }
-            };
-            let made = tls_settings(tls).inspect(warn).and_then(ServerTls::server);
-            let made = made.map_err(|error| ProtectionError {
-                listener: name.to_owned(),
-                reason: error.into(),
-            })?;
-            Ok((name.to_owned(), Arc::new(made)))
+    secured.chain(http.map(|tls| (HTTP, tls_settings(tls, &RevocationConfig::default()))))
+}
+
+/// Reads the certificates of all listeners.
+pub(super) fn read(config: &BrokerConfig, texts: &Texts) -> Result<Certificates, ProtectionError> {
+    settings(config, texts)
+        .map(|(name, settings)| match settings.and_then(|settings| load(name, settings)) {
+            Ok(tls) => Ok((name.to_owned(), tls)),
+            Err(error) => Err(ProtectionError { listener: name.to_owned(), reason: error.into() }),
         })
         .collect()
+}
+
+fn load(listener: &str, settings: TlsSettings) -> Result<Arc<ServerTls>, TlsError> {
+    warn_of_ignored_suites(listener, &settings);
+    ServerTls::server(settings).map(Arc::new)
+}
+
+fn warn_of_ignored_suites(listener: &str, settings: &TlsSettings) {
+    for suite in settings.ignored_cipher_suites() {
+        tracing::warn!(
+            listener,
+            suite,
+            "ssl.cipher.suites names an unknown or outdated suite; clients that have only this one cannot connect"
+        );
+    }
+}
+
+/// Applies changed settings, and loads the certificates of added listeners. Returns the listeners for which that has failed;
+/// they keep what they had.
+pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTreeSet<String> {
+    let (old, now) = (parts.certificates.load_full(), parts.node.clock.wall());
+    let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
+    for (listener, settings) in settings(config, texts) {
+        new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
+        let renewed = settings.and_then(|settings| match old.get(listener) {
+            Some(tls) => tls.replace(settings.clone(), now).inspect(|is_changed| {
+                is_changed.then(|| warn_of_ignored_suites(listener, &settings));
+            }),
+            None => {
+                load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())
+            }
+        });
+        failed.extend(renewed.is_err().then(|| listener.to_owned()));
+        log_renewal(listener, renewed);
+    }
+    show(&new, &parts.node.metrics);
+    parts.certificates.store(Arc::new(new));
+    failed
 }
 
 /// The certificate of the HTTP listener, if it has one.
@@ -56,7 +95,7 @@ pub(super) fn of_http(certificates: &Certificates) -> Option<Arc<ServerTls>> {
     certificates.get(HTTP).cloned()
 }
 
-pub(super) fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
+fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
     match renewed {
         Ok(true) => tracing::info!(%listener, "new certificates are in use"),
         Ok(false) => {}
@@ -64,12 +103,15 @@ pub(super) fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
     }
 }
 
-/// Shows when each listener's certificate ends.
+/// Shows when each listener's certificate expires. The value of a removed listener is NaN.
 fn show(certificates: &Certificates, registry: &Registry) {
     for (listener, tls) in certificates {
-        let (tls, labels) = (tls.clone(), label::ListenerName { listener: listener.as_str() });
+        let (tls, labels) =
+            (Arc::downgrade(tls), label::ListenerName { listener: listener.as_str() });
         registry.computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
-            tls.certificate().map_or(f64::NAN, |own| seconds(own.expires))
+            tls.upgrade()
+                .and_then(|tls| tls.certificate())
+                .map_or(f64::NAN, |own| seconds(own.expires))
         });
     }
 }
@@ -80,31 +122,28 @@ fn seconds(time: WallTime) -> f64 {
 }
 
 /// Looks regularly for changed files of certificates, which new connections use, and for certificates that end.
-pub(super) fn watch(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
-    let outgoing = parts.node.outgoing.load();
-    let own = [&outgoing.brokers, &outgoing.controllers].map(|security| security.tls.is_some());
-    if parts.certificates.is_empty() && !own.contains(&true) {
-        return None;
-    }
-    show(&parts.certificates, &parts.node.metrics);
+pub(super) fn watch(parts: &Arc<Parts>) -> JoinHandle<()> {
+    show(&parts.certificates.load(), &parts.node.metrics);
     let parts = parts.clone();
-    Some(tokio::spawn(async move {
+    tokio::spawn(async move {
         let mut reminders = Reminders::default();
         loop {
             remind(&parts, &mut reminders);
             tokio::time::sleep(RENEWAL).await;
+            let is_unused = parts.node.config.load().security.listeners.is_empty()
+                && parts.certificates.load().is_empty();
             let parts = parts.clone();
-            if tokio::task::spawn_blocking(move || look(&parts)).await.is_err() {
+            if !is_unused && tokio::task::spawn_blocking(move || look(&parts)).await.is_err() {
                 tracing::error!("certificates could not be looked at");
             }
         }
-    }))
+    })
 }
 
 fn look(parts: &Parts) {
     let _one = parts.outdated_listeners.lock();
     let now = parts.node.clock.wall();
-    for (listener, tls) in &parts.certificates {
+    for (listener, tls) in parts.certificates.load().iter() {
         log_renewal(listener, tls.reload(now));
     }
     let outgoing = parts.node.outgoing.load_full();
@@ -116,7 +155,17 @@ fn look(parts: &Parts) {
 
 fn remind(parts: &Parts, reminders: &mut Reminders) {
     let now = parts.node.clock.wall();
-    for (listener, tls) in &parts.certificates {
+    for (listener, tls) in parts.certificates.load().iter() {
+        for crl in tls.crls().iter() {
+            let Some(next_update) = crl.next_update().filter(|it| *it < now.plus(REMINDER)) else {
+                continue;
+            };
+            let issuer = crl.issuer();
+            if reminders.is_due(&format!("{listener} {issuer} {}", next_update < now), now) {
+                let state = if next_update < now { "has expired" } else { "expires within a day" };
+                tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates of this CA are rejected");
+            }
+        }
         let Some(own) = tls.certificate() else { continue };
         let name = &own.name;
         match reminders.due(listener, own.days_left(now), now) {
@@ -133,19 +182,23 @@ fn remind(parts: &Parts, reminders: &mut Reminders) {
     }
 }
 
-/// When the end of each listener's certificate was told last.
+/// When each reminder of an expiry was last logged.
 #[derive(Default)]
 struct Reminders(BTreeMap<String, WallTime>);
 
 impl Reminders {
     /// The days that are left, if it is time to tell them.
     fn due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
-        let told = self.0.get(listener).is_some_and(|told| now < told.plus(REMINDER));
-        if RENEWAL_DAYS <= days || told {
-            return None;
+        (days < RENEWAL_DAYS && self.is_due(listener, now)).then_some(days)
+    }
+
+    /// Whether it is time for the reminder with this key, which then counts as logged.
+    fn is_due(&mut self, key: &str, now: WallTime) -> bool {
+        let is_due = self.0.get(key).is_none_or(|logged| logged.plus(REMINDER) <= now);
+        if is_due {
+            self.0.insert(key.to_owned(), now);
         }
-        self.0.insert(listener.to_owned(), now);
-        Some(days)
+        is_due
     }
 }
 

@@ -1,6 +1,6 @@
 //! The listeners of a node: ports, advertised addresses, limits.
 
-use std::net::ToSocketAddrs as _;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use ottla_net::{
     BindError, BoundListener, ConnectionLimits, ListenerOptions, MemoryBudget, Server,
     ServerOptions,
 };
+use ottla_tls::ServerTls;
 
 use super::Certificates;
 use crate::dispatch::Dispatcher;
@@ -30,41 +31,49 @@ pub(super) fn bind(
     config: &BrokerConfig,
     certificates: &Certificates,
 ) -> Result<Vec<BoundListener>, BindError> {
-    let all = &config.listeners.all;
-    let brokers = all.iter().filter(|it| !config.listeners.is_controller(&it.name)).count();
-    all.iter()
-        .map(|listener| {
-            let host = listener.host.clone().unwrap_or_default();
-            let mut options = ListenerOptions::new(listener.name.clone(), host, listener.port);
-            options.backlog = config.network.listen_backlog.unwrap_or(BACKLOG);
-            options.receive_buffer = config.network.receive_buffer_bytes.map(size);
-            options.send_buffer = config.network.send_buffer_bytes.map(size);
-            // Connections to the controller listener have a limit of their own. If clients have a listener of their
-            // own, other brokers can still connect after the clients have used up the limit.
-            let controller = config.listeners.is_controller(&listener.name);
-            options.group = u8::from(controller);
-            options.protected = 1 < brokers && config.listeners.inter_broker == listener.name;
-            // Two listeners may have the same port if one is for IPv4 and one for IPv6.
-            let same_port = |other: &&Listener| other.port == listener.port && other.port != 0;
-            options.one_family = 1 < all.iter().filter(same_port).count();
-            options.tls = certificates.get(&listener.name).cloned();
-            BoundListener::bind(options)
-        })
+    let all = config.listeners.all.iter();
+    all.map(|listener| bind_one(config, listener, certificates.get(&listener.name).cloned()))
         .collect()
 }
 
-/// The advertised addresses for clients; port 0 is replaced by the port that the system chose.
-pub(super) fn advertised(config: &BrokerConfig, bound: &[BoundListener]) -> Vec<Advertised> {
-    with_real_ports(&config.listeners.advertised, bound)
+pub(super) fn bind_one(
+    config: &BrokerConfig,
+    listener: &Listener,
+    tls: Option<Arc<ServerTls>>,
+) -> Result<BoundListener, BindError> {
+    let host = listener.host.clone().unwrap_or_default();
+    let mut options = ListenerOptions::new(listener.name.clone(), host, listener.port);
+    options.backlog = config.network.listen_backlog.unwrap_or(BACKLOG);
+    options.receive_buffer = config.network.receive_buffer_bytes.map(size);
+    options.send_buffer = config.network.send_buffer_bytes.map(size);
+    // Connections to the controller listener have a limit of their own. If clients have a listener of their
+    // own, other brokers can still connect after the clients have used up the limit.
+    let listeners = &config.listeners;
+    options.group = u8::from(listeners.is_controller(&listener.name));
+    options.protected = 1 < listeners.broker().count() && listeners.inter_broker == listener.name;
+    // Two listeners may have the same port if one is for IPv4 and one for IPv6.
+    let same_port = |other: &&Listener| other.port == listener.port && other.port != 0;
+    options.one_family = 1 < listeners.all.iter().filter(same_port).count();
+    options.tls = tls;
+    BoundListener::bind(options)
 }
 
-pub(super) fn with_real_ports(listeners: &[Listener], bound: &[BoundListener]) -> Vec<Advertised> {
+/// Names of listeners, and the addresses that they are bound to.
+pub(super) fn addresses(bound: &[BoundListener]) -> Vec<(Arc<str>, SocketAddr)> {
+    bound.iter().map(|bound| (bound.name().into(), bound.address())).collect()
+}
+
+/// Addresses to advertise; port 0 is replaced by the port that the system chose.
+pub(super) fn with_real_ports(
+    listeners: &[Listener],
+    bound: &[(Arc<str>, SocketAddr)],
+) -> Vec<Advertised> {
     listeners
         .iter()
         .map(|listener| {
-            let real = bound.iter().find(|bound| bound.name() == listener.name);
+            let real = bound.iter().find(|(name, _)| **name == listener.name);
             let port = match (listener.port, real) {
-                (0, Some(real)) => real.address().port(),
+                (0, Some((_, real))) => real.port(),
                 (port, _) => port,
             };
             let host = listener.host.clone().unwrap_or_else(|| "localhost".to_owned());

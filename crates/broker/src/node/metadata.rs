@@ -280,9 +280,7 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
                 controller.set_rules(Box::new(NodeRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
-            if before.security != node.config.load().security {
-                apply_security(parts);
-            }
+            apply_security(parts);
             if before.network != node.config.load().network {
                 limit_connections(parts);
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Texts};
 use ottla_links::Outgoing;
 use tokio::task::JoinHandle;
 
@@ -21,15 +21,15 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    pub(super) fn read(config: &BrokerConfig) -> Result<Self, StartError> {
+    pub(super) fn read(config: &BrokerConfig, texts: &Texts) -> Result<Self, StartError> {
         let security = &config.security;
         Ok(Self {
-            outgoing: Outgoing::of_node(config)?,
+            outgoing: Outgoing::of_node(config, texts)?,
             authentication: Authentication::new(config, ottla_sys::random_bytes())
                 .map_err(StartError::Security)?,
             authorization: Authorization::new(security.authorizer.as_ref())
                 .map_err(StartError::Security)?,
-            certificates: certificates::read(config)?,
+            certificates: certificates::read(config, texts)?,
         })
     }
 }
@@ -39,5 +39,5 @@ pub(super) fn keep_current(parts: &Arc<Parts>) -> impl Iterator<Item = JoinHandl
     let theirs = parts.clone();
     let keys =
         tokio::spawn(async move { theirs.authentication.keep_keys(theirs.node.clock).await });
-    certificates::watch(parts).into_iter().chain([keys])
+    [certificates::watch(parts), keys].into_iter()
 }

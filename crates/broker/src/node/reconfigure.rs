@@ -4,96 +4,131 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, Layers, is_security_config};
+use ottla_config::{BrokerConfig, Layers, RevocationConfig, Texts, is_security_config};
 use ottla_links::{Outgoing, tls_settings};
-use ottla_tls::TlsError;
+use ottla_net::run_blocking;
+use ottla_tls::{ServerTls, TlsError};
 
-use super::certificates::log_renewal;
+use super::{certificates, dynamic_listeners};
 use crate::parts::Parts;
 
 /// How often a listener that is still closed tries its settings again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Checks that the node could apply these configs now. It reads files, so the caller must be authorized.
+/// Checks that the node could apply these configs now. It reads files and binds ports, so the caller must be authorized.
 pub(crate) fn validate_security(parts: &Parts, layers: &Layers) -> Result<(), String> {
-    let (config, now) = (resolved(parts, layers)?, parts.node.clock.wall());
+    run_blocking(|| {
+        let (config, texts) = resolved(parts, layers)?;
+        reject_inert(parts, layers, &config)?;
+        validate_certificates(parts, &config, &texts)?;
+        parts.authentication.logins(&config)?;
+        outgoing(parts, &config, &texts)?;
+        dynamic_listeners::check_addresses(parts, &config)
+    })
+}
+
+fn reject_inert(parts: &Parts, layers: &Layers, config: &BrokerConfig) -> Result<(), String> {
     let before = parts.node.layers.load();
     let is_set = |(name, text): &(&String, &String)| before.texts().get(*name) != Some(text);
     for (name, _) in layers.texts().iter().filter(is_set).filter(|it| is_security_config(it.0)) {
-        let Some(reason) = layers.why_inert(name, &config) else { continue };
-        // A key without a prefix may be meant for listeners that come later.
-        if name.starts_with("listener.name.") {
+        let Some(reason) = layers.why_inert(name, config) else { continue };
+        if !Layers::tolerates_inert(name, config) {
             return Err(format!("{name} would have no effect: {reason}"));
         }
         tracing::warn!("{name} has no effect: {reason}");
     }
-    for (listener, tls) in &parts.certificates {
-        let Some(security) = config.security.listeners.get(listener) else { continue };
+    Ok(())
+}
+
+fn validate_certificates(
+    parts: &Parts,
+    config: &BrokerConfig,
+    texts: &Texts,
+) -> Result<(), String> {
+    let (current, now) = (parts.certificates.load_full(), parts.node.clock.wall());
+    for (listener, settings) in certificates::settings(config, texts) {
         let check = || {
-            let settings = tls_settings(&security.tls)?;
+            let settings = settings?;
+            let Some(tls) = current.get(listener) else {
+                return ServerTls::server(settings)?.check_expiry(now);
+            };
             // As in Kafka: other brokers have the same trust store, and must accept this one.
-            if tls.check_replacement(&settings, now)? && *listener == config.listeners.inter_broker
-            {
+            if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
             }
             Ok(())
         };
         check().map_err(|error: TlsError| format!("listener {listener}: {error}"))?;
     }
-    parts.authentication.logins(&config)?;
-    outgoing(parts, &config).map(drop)
+    Ok(())
 }
 
 /// Applies the node's current configs, and reads their files and references again. Whatever cannot be used stays as it was.
 pub(crate) fn apply_security(parts: &Parts) {
-    let mut outdated = parts.outdated_listeners.lock();
-    let all = || BTreeSet::from_iter(parts.node.config.load().security.listeners.keys().cloned());
-    let config = match resolved(parts, &parts.node.layers.load()) {
-        Ok(config) => config,
-        Err(error) => {
-            *outdated = all();
-            return tracing::error!(error, "the old security settings stay in use");
-        }
-    };
-    outdated.clear();
-    for (listener, tls) in &parts.certificates {
-        let Some(security) = config.security.listeners.get(listener) else { continue };
-        let now = parts.node.clock.wall();
-        let renewed = tls_settings(&security.tls).and_then(|it| tls.replace(it, now));
-        outdated.extend(renewed.is_err().then(|| listener.clone()));
-        log_renewal(listener, renewed);
-    }
-    match parts.authentication.logins(&config) {
-        Ok(logins) => parts.authentication.replace(logins),
-        Err(error) => {
-            *outdated = all();
-            tracing::error!(error, "the old SASL settings stay in use");
-        }
-    }
-    match outgoing(parts, &config) {
+    run_blocking(|| {
+        let mut outdated = parts.outdated_listeners.lock();
+        let config = parts.node.config.load();
+        *outdated = try_to_apply(parts).unwrap_or_else(|error| {
+            tracing::error!(error, "the old security settings stay in use");
+            config.security.listeners.keys().cloned().collect()
+        });
+        let is_closed = config.listeners.advertised.iter().any(|it| outdated.contains(&it.name));
+        parts.node.registration.has_closed_listener.store(is_closed, Ordering::Release);
+    });
+    parts.listeners_changed.notify_one();
+}
+
+/// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
+fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
+    let (config, texts) = resolved(parts, &parts.node.layers.load())?;
+    let outdated = certificates::apply(parts, &config, &texts);
+    match outgoing(parts, &config, &texts) {
         Ok(outgoing) => parts.node.outgoing.store(Arc::new(outgoing)),
         Err(error) => tracing::error!(error, "connections to other nodes keep their old settings"),
     }
+    parts.authentication.replace(parts.authentication.logins(&config)?);
+    Ok(outdated)
 }
 
-/// Completes when a listener has its dynamic configs. Before it opens, its old settings are the static ones, which may
-/// still have users and certificate authorities that were removed.
-pub(crate) async fn until_security_is_applied(parts: &Parts, listener: &str) {
-    while parts.outdated_listeners.lock().contains(listener) {
-        tracing::error!(
-            listener,
-            "the listener stays closed until its dynamic security configs can be applied: restore their files, or \
-             change them through another listener or with kafka-configs --bootstrap-controller"
-        );
+/// Completes when the node is `ready` and the listener has its dynamic configs. Before it opens, its old settings are the
+/// static ones, which may still have users and CAs that were removed.
+pub(crate) async fn until_listener_may_open(
+    parts: &Parts,
+    listener: &str,
+    ready: impl Future<Output = ()>,
+) {
+    let mut ready = std::pin::pin!(ready);
+    // A broker with a closed listener stays fenced, so it retries while it waits.
+    while tokio::time::timeout(RETRY_INTERVAL, &mut ready).await.is_err() {
+        retry_if_outdated(parts, listener);
+    }
+    while retry_if_outdated(parts, listener) {
         tokio::time::sleep(RETRY_INTERVAL).await;
-        apply_security(parts);
     }
 }
 
+/// Returns whether the listener is still outdated.
+fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
+    let is_outdated = || parts.outdated_listeners.lock().contains(listener);
+    if is_outdated() {
+        apply_security(parts);
+    }
+    let is_outdated = is_outdated();
+    if is_outdated {
+        tracing::error!(
+            listener,
+            "the listener stays closed, and a starting broker that advertises it stays fenced, until its dynamic security \
+             configs can be applied: restore their files, or change them with kafka-configs --bootstrap-controller"
+        );
+    }
+    is_outdated
+}
+
 /// The protection of outgoing connections, whose certificates may change only as those of listeners may.
-fn outgoing(parts: &Parts, config: &BrokerConfig) -> Result<Outgoing, String> {
+fn outgoing(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> Result<Outgoing, String> {
     let (current, listeners) = (parts.node.outgoing.load(), &config.listeners);
     let targets = [
         (&current.brokers, Some(&listeners.inter_broker)),
@@ -104,13 +139,13 @@ fn outgoing(parts: &Parts, config: &BrokerConfig) -> Result<Outgoing, String> {
         let Some((tls, (listener, security))) = current.tls.as_ref().zip(security) else {
             continue;
         };
-        let checked = tls_settings(&security.tls)
+        let checked = tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))
             .and_then(|it| tls.check_replacement(&it, parts.node.clock.wall()));
         checked.map_err(|error| format!("listener {listener}: {error}"))?;
     }
-    Outgoing::of_node(config).map_err(|error| error.to_string())
+    Outgoing::of_node(config, texts).map_err(|error| error.to_string())
 }
 
-fn resolved(parts: &Parts, layers: &Layers) -> Result<BrokerConfig, String> {
-    layers.resolved_config(&*parts.lookup).map_err(|error| error.to_string())
+fn resolved(parts: &Parts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {
+    layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
 }

@@ -4,7 +4,7 @@
 
 use ottla_types::Secret;
 
-use super::security::{ClientAuth, StoreConfig, TlsConfig, secret_of};
+use super::security::{ClientAuth, StoreConfig, TlsConfig, key_store_password, secret_of};
 use crate::reader::Reader;
 
 /// Protection of the HTTP listener.
@@ -58,14 +58,15 @@ fn secret(r: &mut Reader<'_>, name: &str) -> Option<SecretSource> {
 
 fn tls(r: &mut Reader<'_>) -> Option<TlsConfig> {
     let location = r.text("ottla.http.ssl.keystore.location").filter(|path| !path.is_empty());
-    let password = secret_of(r.value("ottla.http.ssl.keystore.password"));
+    let kind = r.text("ottla.http.ssl.keystore.type").unwrap_or_default().to_uppercase();
+    let password =
+        key_store_password(r.value("ottla.http.ssl.keystore.password"), location.is_some(), &kind);
     let key_password = secret_of(r.value("ottla.http.ssl.key.password"));
     r.require(location.is_some() || (password.is_none() && key_password.is_none()), || {
         "ottla.http.ssl.keystore.password and ottla.http.ssl.key.password need \
          ottla.http.ssl.keystore.location"
             .to_owned()
     });
-    let kind = r.text("ottla.http.ssl.keystore.type").unwrap_or_default().to_uppercase();
     Some(TlsConfig {
         key_store: StoreConfig { location: Some(location?), kind, password, certificates: None },
         key_password,

@@ -1,7 +1,6 @@
 //! Listeners, advertised addresses, and their rules.
 //!
-//! The rules are Kafka's. Protocols other than PLAINTEXT are read here and refused by the rules
-//! of [`crate::rules`] until TLS and SASL exist.
+//! The rules are Kafka's.
 
 use std::{collections::BTreeMap, net::IpAddr};
 

@@ -12,6 +12,7 @@ use crate::{
     address::SecurityProtocol,
     protection::{UNSECURED_TOKENS, kafkas_own},
     reader::Reader,
+    revocation::RevocationConfig,
     table,
     value::Value,
 };
@@ -113,7 +114,8 @@ pub struct SaslConfig {
     pub kerberos_rules: Vec<String>,
     /// Whose tokens OAUTHBEARER takes; without it, unsecured tokens.
     pub issuer: Option<IssuerConfig>,
-    /// What is set of `sasl.oauthbearer.*` and `sasl.login.*`, by name, for the logins of this node at other nodes.
+    /// What is set of `sasl.oauthbearer.*` and `sasl.login.*`, and whether CRLs are fetched, by name, for connections to an
+    /// identity provider.
     pub own_tokens: BTreeMap<String, Secret>,
 }
 
@@ -267,11 +269,15 @@ impl ListenerSecurity {
 
 impl TlsConfig {
     fn read(keys: &Keys<'_>) -> Self {
-        let store = |part: &str, certificates: &str| StoreConfig {
-            location: keys.text(&format!("ssl.{part}.location")),
-            kind: keys.text(&format!("ssl.{part}.type")).unwrap_or_default().to_uppercase(),
-            password: keys.secret(&format!("ssl.{part}.password")),
-            certificates: keys.secret(certificates),
+        let store = |part: &str, certificates: &str| {
+            let location = keys.text(&format!("ssl.{part}.location"));
+            let kind = keys.text(&format!("ssl.{part}.type")).unwrap_or_default().to_uppercase();
+            let password = keys.value(&format!("ssl.{part}.password"));
+            let password = match part {
+                "keystore" => key_store_password(password, location.is_some(), &kind),
+                _ => secret_of(password),
+            };
+            StoreConfig { location, kind, password, certificates: keys.secret(certificates) }
         };
         Self {
             key_store: store("keystore", "ssl.keystore.certificate.chain"),
@@ -337,7 +343,8 @@ fn own_tokens(keys: &Keys<'_>) -> BTreeMap<String, Secret> {
         let text = keys.of_mechanism("OAUTHBEARER", name)?.trim();
         (!text.is_empty()).then(|| (name.to_owned(), Secret::from(text)))
     });
-    found.collect()
+    let fetches = RevocationConfig::of_listener(keys.r.texts(), &keys.listener).fetches;
+    found.chain(fetches.then(|| (RevocationConfig::FETCH_KEY.to_owned(), "true".into()))).collect()
 }
 
 impl IssuerConfig {
@@ -398,6 +405,12 @@ impl TokenConfig {
             check_interval: r.millis("delegation.token.expiry.check.interval.ms"),
         })
     }
+}
+
+/// The password of a key store. A JKS or PKCS12 file needs one, and it may be empty.
+pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Option<Secret> {
+    let is_set = matches!(value, Value::Secret(_));
+    secret_of(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))
 }
 
 /// The secret in a value, if it is set.

@@ -8,11 +8,11 @@ use crate::key::{Key, int, list, long, string};
 /// Listeners, sockets and limits on connections.
 #[rustfmt::skip] // one key reads as one entry
 pub(super) const KEYS: &[Key] = &[
-    list("listeners").or("PLAINTEXT://:9092").list(&[], false).high()
+    list("listeners").or("PLAINTEXT://:9092").list(&[], false).high().per_broker()
         .doc("Addresses to listen on, as NAME://host:port; an empty host is every interface."),
     list("advertised.listeners").null().list(&[], false).high()
         .doc("Addresses that clients and other nodes are told to use; the listeners themselves when unset."),
-    string("listener.security.protocol.map").or("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low()
+    string("listener.security.protocol.map").or("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low().per_broker()
         .doc("Which security protocol each listener name uses."),
     string("inter.broker.listener.name").null()
         .doc("Listener that brokers use among themselves."),

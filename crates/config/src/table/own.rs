@@ -2,7 +2,7 @@
 //!
 //! Data only. A row ends with its description.
 
-use crate::key::{Check, Key, long, password, string};
+use crate::key::{Check, Key, boolean, long, password, string};
 
 /// Keys of this server.
 #[rustfmt::skip] // one key reads as one entry
@@ -29,6 +29,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Password of that file."),
     password("ottla.http.ssl.key.password").null()
         .doc("Password of the private key in it."),
+    string("ottla.ssl.crl.location").null().per_broker()
+        .doc("File with certificate revocation lists, in PEM or DER. A peer's certificate and its intermediate CAs each need a current CRL that does not list them."),
+    boolean("ottla.ssl.crl.fetch.enable").or("false")
+        .doc("Check certificates against the CRLs at their distribution points. `-Dcom.sun.net.ssl.checkRevocation=true` in `KAFKA_OPTS` sets it."),
     string("ottla.metrics.rules").or("")
         .doc("File with rules of the Prometheus JMX exporter for the names of metrics at /metrics; if empty, Strimzi's names are used."),
     string("ottla.otlp.endpoint").or("").check(Check::OtlpEndpoint)

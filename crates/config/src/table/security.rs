@@ -41,7 +41,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("TLS versions that may be used."),
     string("ssl.protocol").or("TLSv1.3").per_broker().meaningless("it chooses parts of Java's TLS")
         .doc("TLS version that is preferred."),
-    string("ssl.provider").null().per_broker().meaningless("TLS always uses rustls with ring, which is not FIPS-validated")
+    string("ssl.provider").null().per_broker().meaningless("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
         .doc("Java security provider of TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
         .doc("How the name in a server's certificate is checked."),

@@ -1,6 +1,8 @@
 //! Security across restarts, waits and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka` a real Kafka is the control,
 //! except in the tests that name Ottla: there it is stricter than Kafka.
 
+mod certificates;
+mod listeners;
 mod operators;
 mod rotation;
 mod settings;

@@ -98,7 +98,11 @@ impl<'a> Query<'a> {
         let scheme = if encrypted { "https" } else { "http" };
         // Names keep the order of their keys, as Java prints them.
         let url = format!("{scheme}://{host}{address}/jolokia/?canonicalNaming=false");
-        let endpoint = ottla_client::identity_provider(&url, None);
+        let endpoint = ottla_client::identity_provider_with_crls(
+            &url,
+            None,
+            ottla_console::checks_revocation(),
+        );
         let mut endpoint =
             endpoint.map_err(|error| EarlyExit::stderr(format!("--jmx-url: {error}")))?;
         endpoint.answer_max = ANSWER_MAX;

@@ -71,8 +71,12 @@ impl Series {
     /// A push that fails is not repeated: the next one has the totals too.
     pub(super) fn push_to(&mut self, form: Form, url: &str) -> Result<(), String> {
         // This gives `https` the certificates of the system.
-        let mut endpoint =
-            ottla_client::identity_provider(url, None).map_err(|error| error.to_string())?;
+        let mut endpoint = ottla_client::identity_provider_with_crls(
+            url,
+            None,
+            ottla_console::checks_revocation(),
+        )
+        .map_err(|error| error.to_string())?;
         (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
         let (mut latest, warnings) = (self.latest.subscribe(), Arc::clone(&self.warnings));
         self.pushers.spawn(async move {

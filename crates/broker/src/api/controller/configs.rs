@@ -9,7 +9,6 @@ use std::sync::Arc;
 use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_controller::quorum::ControllerHandle;
-use ottla_links::NodeContext;
 use ottla_metadata::controller::{
     AlterConfigs, AlterQuotas, ApiError, ConfigOp, NameValues, Outcome, QuotaChange,
     ReplaceConfigs, Request, Response,
@@ -19,33 +18,30 @@ use ottla_protocol::*;
 use ottla_types::ErrorCode;
 
 use super::{ask_audited, mismatched, outcome, right, right_to, told};
-use crate::api::alter_configs::{AlterRequest, Named, Verdict, changes_of};
+use crate::api::alter_configs::{AlterRequest, Named, Verdict, changes_of, check_own_security};
 use crate::api::broker_loggers;
 use crate::authorization::Rights;
-use crate::log_levels::LogLevels;
+use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
 /// Handles IncrementalAlterConfigs.
 pub(crate) fn incremental(
-    (controller, node, log_levels): (
-        Option<&ControllerHandle>,
-        &Arc<NodeContext>,
-        Option<&Arc<dyn LogLevels>>,
-    ),
+    parts: &Arc<Parts>,
     ctx: &RequestContext,
-    request: IncrementalAlterConfigsRequest,
+    mut request: IncrementalAlterConfigsRequest,
 ) -> Reply<IncrementalAlterConfigsResponse> {
-    let mut resources = Vec::new();
-    let mut refused: Vec<(Named, Verdict)> = Vec::new();
+    let (mut resources, controller) = (Vec::new(), parts.controller.as_ref());
+    if request.resources.iter().any(is_broken) {
+        return Reply::Now(broken(&request));
+    }
+    let mut refused = check_own_security(parts, ctx, &mut request);
     let mut loggers = Vec::new();
     for (at, resource) in request.resources.iter().enumerate() {
         let raw = (resource.resource_type, resource.resource_name.detached());
         match ConfigKind::from_code(raw.0) {
             Some(ConfigKind::BrokerLogger) => loggers.push((at, raw)),
             Some(kind) => {
-                let Some(ops) = operations(resource) else {
-                    return Reply::Now(broken(&request));
-                };
+                let ops = operations(resource).unwrap_or_default();
                 let resource = ConfigResource::new(kind, &*raw.1);
                 match check_right(ctx, &resource) {
                     Ok(()) => resources.push((resource, ops)),
@@ -59,7 +55,7 @@ pub(crate) fn incremental(
         .into_iter()
         .filter_map(|(at, raw)| {
             let resource = request.resources.get(at)?;
-            let alter = |()| alter_loggers(node, log_levels, resource, request.validate_only);
+            let alter = |()| alter_loggers(parts, ctx, resource, request.validate_only);
             Some((raw, right_to(ctx, Operation::ClusterAction).map_or_else(|e| told(&e), alter)))
         })
         .collect();
@@ -114,6 +110,11 @@ fn operations(
     resource.configs.iter().map(operation).collect()
 }
 
+fn is_broken(resource: &incremental_alter_configs_request::AlterConfigsResource) -> bool {
+    let kind = ConfigKind::from_code(resource.resource_type);
+    kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger) && operations(resource).is_none()
+}
+
 /// The answer to a request that Kafka's controller fails on: none of its changes are made.
 fn broken(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let code = ErrorCode::UnknownServerError;
@@ -126,14 +127,14 @@ fn broken(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsRe
 
 /// Changes levels of this process's loggers, which are not part of the metadata.
 fn alter_loggers(
-    node: &NodeContext,
-    log_levels: Option<&Arc<dyn LogLevels>>,
+    parts: &Parts,
+    ctx: &RequestContext,
     resource: &incremental_alter_configs_request::AlterConfigsResource,
     validate_only: bool,
 ) -> Verdict {
     match broker_loggers::alter(
-        node,
-        log_levels,
+        parts,
+        ctx,
         &resource.resource_name,
         &changes_of(resource),
         validate_only,
@@ -150,12 +151,13 @@ fn unknown_kind(raw: Named) -> (Named, Verdict) {
 
 /// Handles AlterConfigs, which replaces everything that a resource has.
 pub(crate) fn replace(
-    controller: Option<&ControllerHandle>,
+    parts: &Arc<Parts>,
     ctx: &RequestContext,
-    request: AlterConfigsRequest,
+    mut request: AlterConfigsRequest,
 ) -> Reply<AlterConfigsResponse> {
     let mut resources: Vec<(ConfigResource, NameValues)> = Vec::new();
-    let mut refused: Vec<(Named, Verdict)> = Vec::new();
+    let controller = parts.controller.as_ref();
+    let mut refused = check_own_security(parts, ctx, &mut request);
     for resource in &request.resources {
         let raw = (resource.resource_type, resource.resource_name.detached());
         let Some(kind) = ConfigKind::from_code(raw.0) else {

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use ottla_config::{BrokerConfig, TlsConfig};
+use ottla_config::{BrokerConfig, RevocationConfig, Texts, TlsConfig};
 use ottla_links::tls_settings;
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
@@ -16,6 +16,7 @@ const CHECK: &str = "certificates";
 struct Shown<'a> {
     listener: &'a str,
     tls: &'a TlsConfig,
+    revocation: RevocationConfig,
     /// The host that clients are told.
     host: Option<&'a str>,
     /// Whether other nodes connect there, with the same settings.
@@ -23,7 +24,7 @@ struct Shown<'a> {
 }
 
 /// Adds a finding for each listener that has a certificate.
-pub(super) fn examine(config: &BrokerConfig, now: WallTime, report: &mut Report) {
+pub(super) fn examine(config: &BrokerConfig, texts: &Texts, now: WallTime, report: &mut Report) {
     let listeners = &config.listeners;
     for listener in listeners.all.iter().filter(|listener| listener.protocol.has_tls()) {
         let name = listener.name.as_str();
@@ -31,17 +32,26 @@ pub(super) fn examine(config: &BrokerConfig, now: WallTime, report: &mut Report)
         let mut told = listeners.advertised.iter().chain(&listeners.advertised_controller);
         let host = told.find(|told| told.name == name).and_then(|told| told.host.as_deref());
         let between_nodes = listeners.inter_broker == name || listeners.is_controller(name);
-        Shown { listener: name, tls: &security.tls, host, between_nodes }.examine(now, report);
+        let revocation = RevocationConfig::of_listener(texts, name);
+        Shown { listener: name, tls: &security.tls, revocation, host, between_nodes }
+            .examine(now, report);
     }
     if let (Some(_), Some(tls)) = (&config.http_listener, &config.http.tls) {
         let listener = "ottla.http.listener";
-        Shown { listener, tls, host: None, between_nodes: false }.examine(now, report);
+        Shown {
+            listener,
+            tls,
+            revocation: RevocationConfig::default(),
+            host: None,
+            between_nodes: false,
+        }
+        .examine(now, report);
     }
 }
 
 impl Shown<'_> {
     fn examine(&self, now: WallTime, report: &mut Report) {
-        let settings = tls_settings(self.tls);
+        let settings = tls_settings(self.tls, &self.revocation);
         let opened =
             settings.and_then(|settings| Ok((ServerTls::server(settings.clone())?, settings)));
         match opened {
@@ -72,6 +82,11 @@ impl Shown<'_> {
     fn judge(&self, tls: &ServerTls, settings: &TlsSettings, now: WallTime, report: &mut Report) {
         const RENEW: &str =
             "Put a new one in the place of the old file: a running node reads it within a minute.";
+        for crl in tls.crls().iter().filter(|crl| crl.next_update().is_none_or(|it| it < now)) {
+            let detail = format!("{}: the CRL of {} has expired", self.listener, crl.issuer());
+            let advice = "All certificates of this CA are rejected: replace the file in ottla.ssl.crl.location.";
+            report.advise(CHECK, Verdict::Failed, detail, advice);
+        }
         let Some(own) = tls.certificate() else { return };
         let (listener, days) = (self.listener, own.days_left(now));
         let what = format!("{listener}: the certificate of {}", own.name);

@@ -62,7 +62,12 @@ pub(super) fn examine(
         );
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    certificates::examine(&node.config, WallTime::from_millis(0).plus(now), report);
+    certificates::examine(
+        &node.config,
+        &settings.texts(),
+        WallTime::from_millis(0).plus(now),
+        report,
+    );
     node.cluster_id = clusters.into_iter().next().map(|(_, cluster)| cluster);
     Ok(Some(node))
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Kind, Node, free_port, wait_until};
+use ottla_testkit::{Kind, Node, NodeOptions, free_port, wait_until};
 
 use super::*;
 
@@ -26,9 +26,13 @@ fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()>
     for change in ["created StandardAcl", "deleted StandardAcl"] {
         ensure!(count_lines(&mut node, change)? == acls.len(), "{change}");
     }
+    let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "quoted"}], "ops": [{"key": "producer_byte_rate", "value": 9}]}]}"#;
+    run(&mut admin, quota)?;
+    ensure!(count_lines(&mut node, "quoted")? == 1, "{}", node.tail());
     ensure!(count_lines(&mut node, "is Allowed")? == 0);
     let level = r#"IncrementalAlterConfigs 1 {"resources": [{"resourceType": 8, "resourceName": "1", "configs": [{"name": "kafka.authorizer.logger", "configOperation": 0, "value": "DEBUG"}]}]}"#;
     ensure!(run(&mut admin, level)?["responses"][0]["errorCode"] == 0);
+    ensure!(count_lines(&mut node, "set the level of logger")? == 1);
     create_acls(&mut admin, &[acl("ada", ALLOW, READ, (CLUSTER, "kafka-cluster"))])?;
     ensure!(0 < count_lines(&mut node, "User:ANONYMOUS is Allowed operation = Alter")?);
     Ok(())
@@ -71,6 +75,36 @@ fn authentications_are_counted_for_each_listener() -> Result<()> {
         let line = page.lines().find(|line| line.starts_with(&start));
         ensure!(line.is_some_and(|line| line.ends_with(&format!(" {count}"))), "{name}: {line:?}");
     }
+    Ok(())
+}
+
+#[test]
+fn unknown_cipher_suites_and_other_settings_without_effect_are_logged() -> Result<()> {
+    let options = NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
+        .with(
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL,LATER:SSL",
+        )
+        .with("ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_STATIC")
+        .with("ssl.keystore.type", "PEM")
+        .with("ssl.keystore.location", &certificates::store("server.pem").display().to_string());
+    let mut node = Node::start(Kind::Ottla, options)?;
+    let configs = [
+        ("listener.name.tls.ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_DYNAMIC"),
+        ("listener.name.tls.ssl.protocol", "TLSv1.2"),
+        ("listener.name.later.ssl.client.auth", "required"),
+    ];
+    let error = alter(&mut admin(&node)?, 1, &configs)?;
+    ensure!(error.is_none(), "{error:?}");
+    for text in
+        ["TLS_STATIC", "TLS_DYNAMIC", "ssl.protocol has no effect", "ssl.client.auth has no effect"]
+    {
+        wait_until(text, LIMIT, || count_lines(&mut node, text).is_ok_and(|it| it == 1))?;
+    }
+    let plain = Node::start(Kind::Ottla, NodeOptions::default())?;
+    let error =
+        alter(&mut admin(&plain)?, 1, &[("listener.name.plaintext.ssl.client.auth", "required")])?;
+    ensure!(error.as_ref().is_some_and(|it| it.contains("no effect")), "{error:?}");
     Ok(())
 }
 

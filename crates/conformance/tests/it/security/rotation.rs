@@ -14,7 +14,7 @@ use super::*;
 const KEY_STORE: &str = "listener.name.inner.ssl.keystore.location";
 const TRUST_STORE: &str = "listener.name.inner.ssl.truststore.location";
 
-fn validity() -> Result<Validity> {
+pub(super) fn validity() -> Result<Validity> {
     let now = WallTime::from_millis(
         SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?,
     );

@@ -71,7 +71,7 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
 
 /// The static settings still have the user that the dynamic ones have removed.
 #[test]
-fn ottla_keeps_a_listener_closed_until_its_dynamic_configs_apply() -> Result<()> {
+fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> Result<()> {
     let folder = Folder::new("secrets")?;
     let [secrets, unmounted] = ["secrets", "unmounted"].map(|name| folder.path().join(name));
     std::fs::write(&secrets, format!("ada={PASSWORD}"))?;
@@ -79,19 +79,97 @@ fn ottla_keeps_a_listener_closed_until_its_dynamic_configs_apply() -> Result<()>
         "config.providers.file.class",
         "org.apache.kafka.common.config.provider.FileConfigProvider",
     );
-    let mut node = Node::start(Kind::Ottla, options)?;
-    let only_ada = format!("{PLAIN} user_ada=\"${{file:{}:ada}}\";", secrets.display());
-    let configs = [("a.reporter.token", "${file:/missing:key}"), (USERS_JAAS, &only_ada)];
-    ensure!(alter(&mut admin(&node)?, 1, &configs)?.is_none());
-    node.stop()?;
-    std::fs::rename(&secrets, &unmounted)?;
-    node.restart()?;
-    wait_until("the error", LIMIT, || node.tail().contains("the listener stays closed"))?;
-    let removed = std::thread::scope(|scope| {
-        let removed = scope.spawn(|| user(&node, "eve").is_err());
-        std::fs::rename(&unmounted, &secrets)?;
-        anyhow::Ok(removed.join())
-    })?;
-    ensure!(removed.is_ok_and(|is_rejected| is_rejected));
-    wait_until("the listener to open", LIMIT, || user(&node, "ada").is_ok())
+    let first = Node::start(Kind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
+    let only_ada = |password: &str| format!("{PLAIN} user_ada=\"{password}\";");
+    let referring = only_ada(&format!("${{file:{}:ada}}", secrets.display()));
+    let configs = [("a.reporter.token", "${file:/missing:key}"), (USERS_JAAS, &referring)];
+    ensure!(alter(&mut admin(&node)?, 2, &configs)?.is_none());
+    let (log, address) = (node.folder().join("log"), node.listener("USERS")?.to_owned());
+    let restore = || Ok(std::fs::rename(&unmounted, &secrets)?);
+    let reconfigure = || {
+        let mut controller = client(&first, first.controller(), None)?;
+        alter(&mut controller, 2, &[(USERS_JAAS, &only_ada(PASSWORD))]).map(drop)
+    };
+    let repairs: [&dyn Fn() -> Result<()>; 2] = [&restore, &reconfigure];
+    for repair in repairs {
+        node.stop()?;
+        std::fs::rename(&secrets, &unmounted)?;
+        std::fs::write(&log, "")?;
+        std::thread::scope(|scope| {
+            let started = scope.spawn(|| node.restart());
+            let is_logged = || {
+                std::fs::read_to_string(&log)
+                    .is_ok_and(|it| it.contains("the listener stays closed"))
+            };
+            wait_until("the error", LIMIT, is_logged)?;
+            let brokers = run(&mut admin(&first)?, r#"Metadata 9 {"topics": []}"#)?;
+            ensure!(brokers["brokers"].as_array().is_some_and(|all| all.len() == 1), "{brokers}");
+            let removed = scope.spawn(|| client(&first, &address, Some("eve")).is_err());
+            repair()?;
+            ensure!(removed.join().is_ok_and(|is_rejected| is_rejected));
+            started.join().ok().context("a panic")?
+        })?;
+        user(&node, "ada")?;
+    }
+    Ok(())
+}
+
+/// The keys that Strimzi generates for a node with an internal SCRAM listener. Its provider of Kubernetes secrets is declared,
+/// and mounted files stand in for it.
+#[test]
+fn ottla_starts_from_strimzis_settings() -> Result<()> {
+    let folder = Folder::new("strimzi")?;
+    let authority = ottla_tls::Authority::new("cluster-ca", rotation::validity()?)?;
+    let own = authority.issue("kafka", &["localhost".to_owned()], rotation::validity()?)?;
+    let mounted = |name: &str, text: &str| {
+        std::fs::write(folder.path().join(name), text)?;
+        anyhow::Ok(format!("${{strimzidir:{}:{name}}}", folder.path().display()))
+    };
+    let [control, replication, users] = [(); 3].map(|()| ottla_testkit::free_port());
+    let (control, replication, users) = (control?, replication?, users?);
+    let class = |name| format!("org.apache.kafka.common.config.provider.{name}ConfigProvider");
+    let listeners = format!(
+        "CONTROLPLANE-9090://localhost:{control},REPLICATION-9091://localhost:{replication},PLAIN-9092://127.0.0.1:{users}"
+    );
+    let mut text = format!(
+        "node.id=0\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLPLANE-9090\n\
+         controller.quorum.voters=0@localhost:{control}\nlisteners={listeners}\nadvertised.listeners={listeners}\n\
+         listener.security.protocol.map=CONTROLPLANE-9090:SSL,REPLICATION-9091:SSL,PLAIN-9092:SASL_PLAINTEXT\n\
+         inter.broker.listener.name=REPLICATION-9091\nsasl.enabled.mechanisms=\nssl.endpoint.identification.algorithm=HTTPS\n\
+         listener.name.plain-9092.sasl.enabled.mechanisms=SCRAM-SHA-512\nlistener.name.plain-9092.max.connections=100\n\
+         listener.name.plain-9092.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:CN=kafka;User:CN=a,O=io.strimzi\n\
+         config.providers=strimzienv,strimzisecrets,strimzifile,strimzidir\nconfig.providers.strimzienv.class={}\n\
+         config.providers.strimzienv.param.allowlist.pattern=.*\n\
+         config.providers.strimzisecrets.class=io.strimzi.kafka.KubernetesSecretConfigProvider\n\
+         config.providers.strimzifile.class={}\nconfig.providers.strimzidir.class={}\n\
+         config.providers.strimzidir.param.allowed.paths={root}\nlog.dirs={root}/data\nmetadata.log.dir={root}/data\n\
+         metric.reporters=org.apache.kafka.common.metrics.JmxReporter\nottla.http.listener=none\n",
+        class("EnvVar"),
+        class("File"),
+        class("Directory"),
+        root = folder.path().display(),
+    );
+    for listener in ["controlplane-9090", "replication-9091"] {
+        for (key, value) in [
+            ("truststore.certificates", &*mounted("ca.crt", &authority.files().certificate)?),
+            ("keystore.certificate.chain", &mounted("node.crt", &own.certificate)?),
+            ("keystore.key", &mounted("node.key", own.key.expose())?),
+            ("truststore.type", "PEM"),
+            ("keystore.type", "PEM"),
+            ("client.auth", "required"),
+        ] {
+            text += &format!("listener.name.{listener}.ssl.{key}={value}\n");
+        }
+    }
+    let file = folder.path().join("strimzi.properties");
+    std::fs::write(&file, text)?;
+    let mut command = std::process::Command::new(ottla_testkit::ottla_binary()?);
+    command.arg("server").arg(file).env("CLUSTER_ID", "b3R0bGEtdGVzdC1jbHVzdA");
+    let node = ottla_testkit::Process::start(&mut command, &folder.path().join("log"))?;
+    let responds = || {
+        ottla_testkit::answers_api_versions(&format!("127.0.0.1:{users}"), Duration::from_secs(1))
+    };
+    wait_until("the node to serve", LIMIT, responds).with_context(|| node.tail())
 }

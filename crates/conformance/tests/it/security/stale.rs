@@ -132,6 +132,56 @@ fn ottla_denies_a_waiting_fetch_whose_acl_was_deleted() -> Result<()> {
 }
 
 #[test]
+fn ottla_denies_a_waiting_share_fetch_whose_acl_was_deleted() -> Result<()> {
+    let node = Node::start(Kind::Ottla, options())?;
+    create_topic(&node, 1)?;
+    let mut admin = admin(&node)?;
+    create_acls(
+        &mut admin,
+        &[acl("eve", ALLOW, READ, (TOPIC, "t")), acl("eve", ALLOW, READ, (GROUP, "g"))],
+    )?;
+    let id = run(&mut admin, r#"Metadata 12 {"topics": [{"name": "t"}]}"#)?["topics"][0]["topicId"]
+        .clone();
+    let share_fetch = |epoch: i32, wait_ms: i32| {
+        let request = json!({
+            "groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "shareSessionEpoch": epoch, "maxWaitMs": wait_ms,
+            "minBytes": 1, "maxBytes": 100_000, "maxRecords": 10, "batchSize": 10,
+            "topics": [{"topicId": id, "partitions": [{"partitionIndex": 0}]}],
+        });
+        format!("ShareFetch 1 {request}")
+    };
+    let mut eve = user(&node, "eve")?;
+    let join = r#"FindCoordinator 3 {"key": "g", "keyType": 0}
+  until errorCode = 0
+ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
+  until assignment.topicPartitions[0].partitions[0] = 0"#;
+    run(
+        &mut eve,
+        &format!(
+            "{join}\n{}\n  until responses[0].partitions[0].errorCode = 0",
+            share_fetch(0, 500)
+        ),
+    )?;
+    let response = std::thread::scope(|scope| {
+        // If the deletion comes first, it is denied at once.
+        let waiting = scope.spawn(|| run(&mut eve, &share_fetch(1, 20_000)));
+        delete_acls_of(&mut admin, "eve")?;
+        let mut other = user(&node, "eve")?;
+        wait_until("the deletion", LIMIT, || {
+            fetch_error(&mut other, 0, 0).is_ok_and(|it| it == DENIED)
+        })?;
+        produce(&mut admin)?;
+        waiting.join().ok().context("a panic")?
+    })?;
+    let partition = &response["responses"][0]["partitions"][0];
+    let is_denied = response["errorCode"] == 30
+        || partition["errorCode"] == DENIED
+        || partition["errorCode"] == 30;
+    ensure!(is_denied && partition["acquiredRecords"][0].is_null(), "{response}");
+    Ok(())
+}
+
+#[test]
 fn re_authentication_cannot_change_the_mechanism() -> Result<()> {
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     let options = options()

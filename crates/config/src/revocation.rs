@@ -1,0 +1,40 @@
+//! Ottla's keys for certificate revocation lists. Kafka has none: Java takes system properties instead.
+
+use crate::java_options::SystemProperties;
+use crate::provider::Lookup;
+use crate::settings::Texts;
+
+/// Where a node or client gets certificate revocation lists (CRLs). Without any source, revocation is not checked.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RevocationConfig {
+    /// Path of a file with CRLs.
+    pub file: Option<String>,
+    /// Whether CRLs are fetched from the distribution points that certificates name.
+    pub fetches: bool,
+}
+
+impl RevocationConfig {
+    /// The key of [`Self::file`].
+    pub const FILE_KEY: &str = "ottla.ssl.crl.location";
+    /// The key of [`Self::fetches`].
+    pub const FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
+
+    /// For a listener and the connections to it, from valid settings of a node. An empty prefixed path turns the file off.
+    pub fn of_listener(texts: &Texts, listener: &str) -> Self {
+        let prefixed = format!("listener.name.{}.{}", listener.to_lowercase(), Self::FILE_KEY);
+        let file = texts.get(&prefixed).or_else(|| texts.get(Self::FILE_KEY));
+        Self {
+            file: file.map(|path| path.trim().to_owned()).filter(|path| !path.is_empty()),
+            fetches: texts
+                .get(Self::FETCH_KEY)
+                .is_some_and(|it| it.trim().eq_ignore_ascii_case("true")),
+        }
+    }
+
+    /// Whether `KAFKA_OPTS` has `-Dcom.sun.net.ssl.checkRevocation=true`, which turns [`Self::fetches`] on for the whole process.
+    pub fn is_set_for_java(lookup: &dyn Lookup) -> bool {
+        SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup)
+            .checks_revocation()
+    }
+}

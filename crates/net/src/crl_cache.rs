@@ -1,0 +1,154 @@
+//! Fetches CRLs from the distribution points that certificates name, and caches them for the whole process, as Java does.
+//!
+//! A handshake waits for a fetch, so that a CRL is never older than [`FRESH_FOR`] while its server responds. Once a fetch has
+//! failed, no handshake waits: the last CRL is used until it expires, and the retries run in the background.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_tls::{Crl, CrlFetcher};
+use parking_lot::{Condvar, Mutex};
+
+use crate::blocking::run_blocking;
+use crate::http::Endpoint;
+
+/// For [`ottla_tls::TlsSettings::crl_fetcher`]. It fetches `http:` and `file:` URLs.
+pub static CRL_FETCHER: CrlFetcher = CrlFetcher::new(get);
+
+/// How long a CRL is used without fetching it again, as in Java.
+const FRESH_FOR: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The longest that a handshake waits. A slower fetch goes on, for later handshakes.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const CRL_BYTES_MAX: usize = 64 << 20;
+/// Beyond this the URL with the oldest fetch is forgotten.
+const URLS_MAX: usize = 1_000;
+
+type Fetched = Result<Arc<[Crl]>, String>;
+
+static CACHE: Mutex<BTreeMap<String, Entry>> = Mutex::new(BTreeMap::new());
+static FETCH_ENDED: Condvar = Condvar::new();
+
+/// What is known of one URL.
+#[derive(Default)]
+struct Entry {
+    crls: Option<Arc<[Crl]>>,
+    /// Why the last fetch has failed.
+    error: Option<String>,
+    ended: Option<Instant>,
+    /// Set while a fetch runs.
+    started: Option<Instant>,
+}
+
+impl Entry {
+    /// Whether the caller must start a fetch.
+    fn begin_if_due(&mut self, now: Instant) -> bool {
+        let pause = if self.error.is_some() { RETRY_AFTER } else { FRESH_FOR };
+        let is_due = self.started.is_none() && self.ended.is_none_or(|ended| ended + pause <= now);
+        if is_due {
+            self.started = Some(now);
+        }
+        is_due
+    }
+
+    /// Until when a handshake waits for the running fetch.
+    fn deadline(&self, now: Instant) -> Option<Instant> {
+        let deadline = self.started? + WAIT_MAX;
+        (self.error.is_none() && now < deadline).then_some(deadline)
+    }
+
+    fn end(&mut self, fetched: Fetched, now: Instant) {
+        (self.started, self.ended, self.error) = (None, Some(now), fetched.clone().err());
+        self.crls = fetched.ok().or_else(|| self.crls.take());
+    }
+
+    fn result(&self) -> Fetched {
+        let slow = || format!("no response within {} s", WAIT_MAX.as_secs());
+        self.crls.clone().ok_or_else(|| self.error.clone().unwrap_or_else(slow))
+    }
+}
+
+fn get(url: &str) -> Fetched {
+    let mut cache = CACHE.lock();
+    if URLS_MAX <= cache.len() && !cache.contains_key(url) {
+        let oldest = cache.iter().min_by_key(|(_, entry)| entry.started.or(entry.ended));
+        let oldest = oldest.map(|(url, _)| url.clone()).unwrap_or_default();
+        cache.remove(&oldest);
+    }
+    let entry = cache.entry(url.to_owned()).or_default();
+    if entry.begin_if_due(Instant::now()) {
+        let own = url.to_owned();
+        let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
+        if let Err(error) = thread.spawn(move || refresh(own)) {
+            entry.end(Err(format!("cannot start a thread: {error}")), Instant::now());
+        }
+    }
+    while let Some(deadline) = cache.get(url).and_then(|entry| entry.deadline(Instant::now())) {
+        run_blocking(|| FETCH_ENDED.wait_until(&mut cache, deadline));
+    }
+    let result = cache.get(url).map_or_else(|| Entry::default().result(), Entry::result);
+    result.map_err(|error| format!("cannot fetch {url:?}: {error}"))
+}
+
+fn refresh(url: String) {
+    let fetched = fetch(&url);
+    let mut cache = CACHE.lock();
+    let entry = cache.entry(url.clone()).or_default();
+    match (&fetched, &entry.error) {
+        (Err(error), None) => tracing::warn!(
+            ?url, %error,
+            "cannot fetch a CRL: the last one is used until it expires, and without one certificates are rejected"
+        ),
+        (Ok(_), Some(_)) => tracing::info!(?url, "fetched the CRL again"),
+        _ => {}
+    }
+    entry.end(fetched, Instant::now());
+    FETCH_ENDED.notify_all();
+}
+
+fn fetch(url: &str) -> Fetched {
+    let unsupported = "only http: and file: are supported; set ottla.ssl.crl.location instead";
+    // With https the CRL server's own certificate would need a CRL. CRLs are signed, so CAs publish them over http.
+    let endpoint = Endpoint::parse(url).ok().filter(|it| !it.is_encrypted());
+    let mut endpoint = endpoint.ok_or(unsupported)?;
+    (endpoint.answer_max, endpoint.answer_timeout) = (CRL_BYTES_MAX, DOWNLOAD_TIMEOUT);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let bytes = runtime.map_err(|error| error.to_string())?.block_on(endpoint.get());
+    let crls = Crl::parse_all(&bytes.map_err(|error| error.to_string())?, "the response");
+    crls.map(Arc::from).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handshakes_wait_for_a_fetch_unless_the_last_one_failed() {
+        let (mut entry, start) = (Entry::default(), Instant::now());
+        assert!(entry.begin_if_due(start) && !entry.begin_if_due(start));
+        assert_eq!(entry.deadline(start), Some(start + WAIT_MAX));
+        assert_eq!(entry.deadline(start + WAIT_MAX), None);
+        assert_eq!(entry.result().unwrap_err(), "no response within 5 s");
+        entry.end(Ok(Arc::default()), start);
+        assert!(!entry.begin_if_due(start + FRESH_FOR / 2));
+
+        let stale = start + FRESH_FOR;
+        assert!(entry.begin_if_due(stale) && entry.deadline(stale).is_some());
+        entry.end(Err("down".to_owned()), stale);
+        assert!(entry.result().is_ok(), "the last CRL outlasts an outage");
+        assert!(!entry.begin_if_due(stale) && entry.begin_if_due(stale + RETRY_AFTER));
+        assert_eq!(entry.deadline(stale + RETRY_AFTER), None);
+    }
+
+    #[test]
+    fn the_error_names_the_url_and_the_cause() {
+        for (url, cause) in
+            [("ldap://ca/x", "only http: and file:"), ("file:///no/crl", "cannot be read")]
+        {
+            let error = get(url).unwrap_err();
+            assert!(error.contains(url) && error.contains(cause), "{error}");
+        }
+    }
+}
