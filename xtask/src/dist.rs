@@ -144,6 +144,9 @@ fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
         &workspace.root,
         &["zigbuild", "--locked", "--profile=dist", "--package=ottla-server"],
     );
+    // OpenSSL has AVX-512 functions that it selects at run time. Zig turns off the registers for them; this allows those
+    // registers, and no instruction elsewhere.
+    cargo.env("CFLAGS_x86_64_unknown_linux_gnu", "-mevex512");
     process::run(cargo.arg(format!("--target={target}.{GLIBC}")).env("PATH", path))?;
     let binary = workspace.target.join(target).join("dist/ottla");
     let bytes = binary.metadata()?.len();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Layers, Listeners, Loaded, Lookup, NoLookup};
+use ottla_config::{Layers, Listener, Loaded, Lookup, NoLookup};
 use ottla_controller::lifecycle::Lifecycle;
 use ottla_controller::publisher::{Publisher, PublisherThread};
 use ottla_controller::quorum::{MetadataDiskError, QuorumThread};
@@ -30,11 +30,14 @@ mod metadata;
 mod protection;
 mod reconfigure;
 
+use dynamic_listeners::OpenListeners;
 use protection::Protection;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::limit_connections;
-pub(crate) use reconfigure::{apply_security, until_listener_may_open, validate_security};
+pub(crate) use reconfigure::{
+    affects_listeners, apply_security, changed_keys, until_listener_may_open, validate_security,
+};
 
 /// How a node is started.
 #[non_exhaustive]
@@ -224,7 +227,10 @@ impl Node {
             certificates,
         })?;
         // Read before the publisher starts, which applies dynamic configs.
-        let open = parts.node.config.load().listeners.clone();
+        let open = (
+            parts.node.config.load().listeners.advertised.clone(),
+            dynamic_listeners::configured(&parts),
+        );
         let theirs = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply(&theirs, last, image);
         let applying = publisher.start(parts.node.clone(), apply)?;
@@ -253,19 +259,18 @@ impl Node {
         })
     }
 
-    /// Registers with the controller and serves `bound`, which are the listeners of `config`.
+    /// Registers with the controller and serves `bound`, which are the static listeners: those to advertise, and all.
     fn serve(
         parts: &Arc<Parts>,
         bound: Vec<BoundListener>,
-        config: Listeners,
+        (advertised, open): (Vec<Listener>, OpenListeners),
     ) -> (Server, Option<Lifecycle>, Vec<JoinHandle<()>>) {
-        let advertised =
-            listeners::with_real_ports(&config.advertised, &listeners::addresses(&bound));
+        let advertised = listeners::with_real_ports(&advertised, &listeners::addresses(&bound));
         let advertised = watch::Sender::new(advertised);
         let (lifecycle, mut tasks) = assemble::start_reports(parts, &bound, advertised.subscribe());
         tasks.extend(catch_up::complete_acl_loading(parts));
         let server = listeners::serve(parts, bound);
-        tasks.push(dynamic_listeners::follow(parts, server.listeners(), config.all, advertised));
+        tasks.push(dynamic_listeners::follow(parts, server.listeners(), open, advertised));
         (server, lifecycle, tasks)
     }
 

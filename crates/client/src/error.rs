@@ -228,9 +228,38 @@ impl ClientError {
         }
     }
 
+    /// The hint if one side has rejected the other's certificate. rustls's errors are only kept as text.
+    fn tls_hint(&self) -> Option<&'static str> {
+        match self {
+            Self::Connect(ConnectError::Insecure { reason, .. })
+                if reason.contains("peer certificate") =>
+            {
+                Some(
+                    "This client rejects the broker's certificate. Check ssl.truststore.location, the host name, and \
+                 the CRLs if there are any.",
+                )
+            }
+            Self::Connect(ConnectError::Insecure { reason: text, .. })
+            | Self::Call(CallError::Io { message: text, .. })
+                if text.contains("fatal alert") || text.contains("the peer refuses") =>
+            {
+                Some(
+                    "The broker rejects this client's certificate or TLS settings; its log has the reason.",
+                )
+            }
+            _ => None,
+        }
+    }
+
     /// How the user can resolve the error, as one or more sentences.
     pub fn hint(&self) -> Option<String> {
         match self {
+            Self::NoBroker { tried }
+                if tried.iter().any(|(_, error)| error.tls_hint().is_some()) =>
+            {
+                tried.iter().find_map(|(_, error)| error.tls_hint()).map(str::to_owned)
+            }
+            _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
             Self::NoBroker { .. } | Self::Connect(_) => Some(
                 "Is the broker running, and is the address right? `ottla dev` starts a throw-away \
                  broker; -b host:port or OTTLA_BROKERS names another one."

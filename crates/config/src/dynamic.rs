@@ -14,6 +14,7 @@ use crate::{
     key::{Scope, Status},
     protection,
     provider::{Lookup, Providers},
+    revocation::RevocationConfig,
     settings::{Texts, is_sensitive},
     table,
     value::split_list,
@@ -74,8 +75,8 @@ impl Layers {
         let mut left_out = Vec::new();
         let cluster = usable(cluster, Target::ClusterDefault, &mut left_out);
         let broker = usable(broker, Target::Broker, &mut left_out);
-        let (none, mut unlisted) = (Texts::new(), broker.clone());
-        unlisted.retain(|name, _| !is_listener_config(name));
+        let (none, unlisted) =
+            (Texts::new(), dynamic_listeners::without_additions(&self.fixed, &broker));
         let mut choices =
             vec![(&cluster, &broker), (&cluster, &unlisted), (&none, &broker), (&cluster, &none)];
         choices.dedup();
@@ -83,6 +84,12 @@ impl Layers {
         let valid =
             valid.find(|layers| layers.checked().map_err(|errors| left_out.extend(errors)).is_ok());
         let mut layers = valid.unwrap_or_else(|| self.combined(&none, &none));
+        if layers.broker.get("listeners") != broker.get("listeners") {
+            left_out.push(ConfigError::rule(
+                "the dynamic config listeners does not fit this node's file, so the listeners that it adds, removes or replaces stay closed: set \
+                 it again, or delete it"
+            ));
+        }
         let first_lost = |stored: &Texts, kept: &Texts| {
             stored
                 .keys()
@@ -318,6 +325,7 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
         select(&|name| STORES.contains(&name)),
     )?;
     for (name, text) in configs {
+        RevocationConfig::reject_misspelt(name)?;
         let key = table::broker_key(table::listener_base(name).unwrap_or(name));
         if let Some(key) = key {
             key.parse(text)?;
@@ -490,6 +498,34 @@ mod tests {
             assert_eq!(left_out.is_empty(), expected == "fine", "{script}");
             assert_eq!(layers.texts()["listeners"] == own, expected != "fine");
             assert!(layers.resolved(&crate::NoLookup).unwrap().1.contains_key("ssl.client.auth"));
+        }
+    }
+
+    #[test]
+    fn a_removed_listener_stays_removed_when_the_file_gets_another() {
+        let own = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
+        let mut fixed = node().texts().clone();
+        fixed.extend(texts(&format!(
+            "listeners={own},OLD://127.0.0.1:1,NEW://127.0.0.1:2;advertised.listeners=PLAINTEXT://a:1,NEW://a:2;\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,NEW:PLAINTEXT"
+        )));
+        let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD";
+        for (old, protocol, is_open) in [
+            ("", "PLAINTEXT", false),
+            (",OLD://127.0.0.1:3", "PLAINTEXT", false),
+            (",OLD://127.0.0.1:1", "SSL", false),
+            (",OLD://127.0.0.1:1", "PLAINTEXT", true),
+        ] {
+            let stored = texts(&format!("listeners={own}{old};{map}:{protocol}"));
+            let (layers, left_out) =
+                Layers::new(fixed.clone()).with_dynamic(&Texts::new(), &stored);
+            let listeners = &layers.texts()["listeners"];
+            assert_eq!(
+                (listeners.contains("OLD"), listeners.contains("NEW")),
+                (is_open, true),
+                "{old} {protocol}"
+            );
+            assert!(left_out.last().unwrap().to_string().contains("does not fit this node's file"));
         }
     }
 

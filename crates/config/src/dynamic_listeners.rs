@@ -1,7 +1,10 @@
 //! Which listeners a dynamic config may add and remove (KIP-226).
 
+use crate::address::{SecurityProtocol, endpoint};
 use crate::broker::{BrokerConfig, Listeners};
 use crate::error::ConfigError;
+use crate::settings::Texts;
+use crate::value::split_list;
 
 /// The dynamic configs that define listeners.
 pub(crate) const KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
@@ -9,6 +12,41 @@ pub(crate) const KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map
 /// Whether a config defines listeners. Only the broker itself can validate it, because it depends on its static settings.
 pub fn is_listener_config(name: &str) -> bool {
     KEYS.contains(&name)
+}
+
+/// A broker's dynamic configs for the case that its dynamic listeners are invalid. It has the static listeners then, except
+/// those that were removed or replaced, and may be.
+pub(crate) fn without_additions(fixed: &Texts, dynamic: &Texts) -> Texts {
+    let mut rest = dynamic.clone();
+    rest.retain(|name, _| !is_listener_config(name));
+    let (Some(stored), Some(listed), Ok(config)) =
+        (dynamic.get("listeners"), fixed.get("listeners"), BrokerConfig::read(fixed))
+    else {
+        return rest;
+    };
+    let name_of =
+        |entry: &String| endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default();
+    let (stored, own) = (split_list(stored), config.listeners);
+    let stored_map = dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
+    let is_as_stored = |entry: &String, name: &String| {
+        let has_protocol = |pair: &String| {
+            pair.rsplit_once(':').is_some_and(|(of, protocol)| {
+                of.trim().eq_ignore_ascii_case(name)
+                    && SecurityProtocol::parse(protocol.trim()).as_ref() == own.protocols.get(name)
+            })
+        };
+        stored.iter().any(|it| it.eq_ignore_ascii_case(entry))
+            && stored_map.as_ref().is_none_or(|map| map.iter().any(has_protocol))
+    };
+    let stays = |entry: &String| {
+        let name = name_of(entry);
+        is_as_stored(entry, &name)
+            || own.is_controller(&name)
+            || own.advertised.iter().any(|it| it.name == name)
+    };
+    let (kept, removed): (Vec<_>, Vec<_>) = split_list(listed).into_iter().partition(stays);
+    rest.extend((!removed.is_empty()).then(|| ("listeners".to_owned(), kept.join(","))));
+    rest
 }
 
 /// Checks that what other nodes and clients rely on is as in the static settings.

@@ -394,6 +394,9 @@ impl Loading {
 
     fn unknown(&mut self, name: &str, setting: &Setting, strict: bool) {
         let origin = setting.origin.clone();
+        if let Err(error) = RevocationConfig::reject_misspelt(name) {
+            return self.problems.push(Problem { origin: Some(origin), error });
+        }
         if let Some(reason) = former::what_became_of(name) {
             let (name, reason) = (name.to_owned(), reason.to_owned());
             return self.notices.push(Notice::Inert { name, origin, reason });
@@ -448,6 +451,11 @@ impl Loading {
                 let (name, origin) = (name.to_owned(), setting.origin.clone());
                 self.notices.push(Notice::Inert { name, origin, reason });
             }
+        }
+        let super_users = config.security.authorizer.iter().flat_map(|it| &it.super_users);
+        for user in super_users.filter(|user| user.replace(' ', "").contains(",User:")) {
+            let text = format!("super.users: {user} is one principal; separate principals by `;`");
+            self.notices.push(Notice::Doubtful(text));
         }
         let selector =
             self.settings.get("replica.selector.class").map(|setting| setting.text.as_str());

@@ -1,8 +1,10 @@
 //! Ottla's keys for certificate revocation lists. Kafka has none: Java takes system properties instead.
 
+use crate::error::ConfigError;
 use crate::java_options::SystemProperties;
 use crate::provider::Lookup;
 use crate::settings::Texts;
+use crate::table;
 
 /// Where a node or client gets certificate revocation lists (CRLs). Without any source, revocation is not checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +32,21 @@ impl RevocationConfig {
                 .get(Self::FETCH_KEY)
                 .is_some_and(|it| it.trim().eq_ignore_ascii_case("true")),
         }
+    }
+
+    /// Fails for an unknown key that begins as these do: ignoring it would leave revocation unchecked.
+    pub(crate) fn reject_misspelt(name: &str) -> Result<(), ConfigError> {
+        let keys = [Self::FILE_KEY, Self::FETCH_KEY];
+        let base = table::listener_base(name).unwrap_or(name);
+        // The second is librdkafka's name.
+        if keys.contains(&base) || !(base.starts_with("ottla.ssl.") || base.starts_with("ssl.crl."))
+        {
+            return Ok(());
+        }
+        Err(ConfigError::rule(format!(
+            "unknown key {name}; the keys for CRLs are {}",
+            keys.join(" and ")
+        )))
     }
 
     /// Whether `KAFKA_OPTS` has `-Dcom.sun.net.ssl.checkRevocation=true`, which turns [`Self::fetches`] on for the whole process.

@@ -1,7 +1,8 @@
 //! No security setting is ignored silently.
 
 use ottla_config::{
-    Check, Input, Key, Kind, Loaded, NoLookup, Rejected, RevocationConfig, load, table,
+    Check, Input, Key, Kind, Layers, Loaded, NoLookup, Rejected, RevocationConfig, Target, Texts,
+    complete_client_settings, load, table,
 };
 
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
@@ -68,4 +69,26 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
         }
     }
     assert_eq!(ignored, [""; 0]);
+}
+
+#[test]
+fn a_misspelt_crl_key_is_an_error_in_files_dynamic_configs_and_clients() {
+    let layers = Layers::new(loaded("").unwrap().settings.texts());
+    for name in ["ottla.ssl.crl.locaton", "listener.name.a.ottla.ssl.crl", "ssl.crl.location"] {
+        let texts = Texts::from([(name.to_owned(), "a.crl".to_owned())]);
+        assert!(loaded(&format!("{name}=a.crl")).is_err(), "{name}");
+        assert!(layers.validate_change(Target::Broker, &texts).is_err(), "{name}");
+        let error = complete_client_settings(texts, &NoLookup).unwrap_err().to_string();
+        assert!(error.contains(RevocationConfig::FILE_KEY), "{error}");
+    }
+}
+
+#[test]
+fn super_users_with_commas_are_reported() {
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (users, is_reported) in [("User:a, User:b", true), ("User:CN=a,O=b;User:c", false)] {
+        let notices = loaded(&format!("{authorizer}\nsuper.users={users}")).unwrap().notices;
+        assert_eq!(notices.iter().any(|it| it.to_string().contains("one principal")), is_reported);
+    }
 }

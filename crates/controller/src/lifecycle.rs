@@ -470,6 +470,9 @@ fn refusal(code: ErrorCode) -> &'static str {
             "this release lacks a feature level that the cluster has finalized; start the release that the other nodes run, \
              which `ottla cluster upgrade status` shows"
         }
+        ErrorCode::ClusterAuthorizationFailed => {
+            "this node's principal lacks ClusterAction: add it to super.users of the controllers, whose audit log names it"
+        }
         other => other.message(),
     }
 }

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use ottla_tls::{Crl, CrlFetcher};
+use ottla_types::WallTime;
 use parking_lot::{Condvar, Mutex};
 
 use crate::blocking::run_blocking;
@@ -21,7 +22,11 @@ const FRESH_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The longest that a handshake waits. A slower fetch goes on, for later handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// A download may take [`WAIT_MAX`], or twice as long as the last one, up to this. So a request that hangs is soon repeated,
+/// and a large CRL still arrives.
+const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// How many earlier CRLs are kept beside those of the last response.
+const KEPT_MAX: usize = 4;
 const CRL_BYTES_MAX: usize = 64 << 20;
 /// Beyond this the URL with the oldest fetch is forgotten.
 const URLS_MAX: usize = 1_000;
@@ -40,6 +45,8 @@ struct Entry {
     ended: Option<Instant>,
     /// Set while a fetch runs.
     started: Option<Instant>,
+    /// How long the last fetch took.
+    took: Duration,
 }
 
 impl Entry {
@@ -60,8 +67,13 @@ impl Entry {
     }
 
     fn end(&mut self, fetched: Fetched, now: Instant) {
+        self.took = self.started.map_or(Duration::ZERO, |started| now - started);
         (self.started, self.ended, self.error) = (None, Some(now), fetched.clone().err());
         self.crls = fetched.ok().or_else(|| self.crls.take());
+    }
+
+    fn download_timeout(&self) -> Duration {
+        (self.took * 2).clamp(WAIT_MAX, DOWNLOAD_TIMEOUT_MAX)
     }
 
     fn result(&self) -> Fetched {
@@ -79,9 +91,10 @@ fn get(url: &str) -> Fetched {
     }
     let entry = cache.entry(url.to_owned()).or_default();
     if entry.begin_if_due(Instant::now()) {
-        let own = url.to_owned();
+        let (own, known, timeout) = (url.to_owned(), entry.crls.clone(), entry.download_timeout());
         let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
-        if let Err(error) = thread.spawn(move || refresh(own)) {
+        if let Err(error) = thread.spawn(move || refresh(own, &known.unwrap_or_default(), timeout))
+        {
             entry.end(Err(format!("cannot start a thread: {error}")), Instant::now());
         }
     }
@@ -92,8 +105,8 @@ fn get(url: &str) -> Fetched {
     result.map_err(|error| format!("cannot fetch {url:?}: {error}"))
 }
 
-fn refresh(url: String) {
-    let fetched = fetch(&url);
+fn refresh(url: String, known: &[Crl], timeout: Duration) {
+    let fetched = fetch(&url, timeout).map(|fetched| merged(&url, known, fetched));
     let mut cache = CACHE.lock();
     let entry = cache.entry(url.clone()).or_default();
     match (&fetched, &entry.error) {
@@ -108,16 +121,34 @@ fn refresh(url: String) {
     FETCH_ENDED.notify_all();
 }
 
-fn fetch(url: &str) -> Fetched {
+/// The fetched CRLs, and the known ones that they do not replace.
+fn merged(url: &str, known: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = WallTime::from_millis(0).plus(since_epoch);
+    let mut kept = Vec::from_iter(
+        known.iter().filter(|it| it.outlasts(&fetched, now)).take(KEPT_MAX).cloned(),
+    );
+    if !kept.is_empty() {
+        tracing::warn!(
+            ?url,
+            "the fetched CRL is older than the last one, unusable, or of another CA; the last one stays in use"
+        );
+    }
+    kept.append(&mut fetched);
+    kept.into()
+}
+
+fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
     let unsupported = "only http: and file: are supported; set ottla.ssl.crl.location instead";
     // With https the CRL server's own certificate would need a CRL. CRLs are signed, so CAs publish them over http.
     let endpoint = Endpoint::parse(url).ok().filter(|it| !it.is_encrypted());
     let mut endpoint = endpoint.ok_or(unsupported)?;
-    (endpoint.answer_max, endpoint.answer_timeout) = (CRL_BYTES_MAX, DOWNLOAD_TIMEOUT);
+    (endpoint.answer_max, endpoint.answer_timeout) = (CRL_BYTES_MAX, timeout);
+    endpoint.connect_timeout = WAIT_MAX;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let bytes = runtime.map_err(|error| error.to_string())?.block_on(endpoint.get());
     let crls = Crl::parse_all(&bytes.map_err(|error| error.to_string())?, "the response");
-    crls.map(Arc::from).map_err(|error| error.to_string())
+    crls.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -140,6 +171,9 @@ mod tests {
         assert!(entry.result().is_ok(), "the last CRL outlasts an outage");
         assert!(!entry.begin_if_due(stale) && entry.begin_if_due(stale + RETRY_AFTER));
         assert_eq!(entry.deadline(stale + RETRY_AFTER), None);
+        assert_eq!(entry.download_timeout(), WAIT_MAX);
+        entry.end(Err("timed out".to_owned()), stale + RETRY_AFTER + WAIT_MAX);
+        assert_eq!(entry.download_timeout(), WAIT_MAX * 2);
     }
 
     #[test]

@@ -40,6 +40,8 @@ fn other_protocol(size: usize) -> &'static str {
     match u32::try_from(size).unwrap_or_default().to_be_bytes() {
         // A TLS handshake: its record type and version.
         [0x16, 3, _, _] => ": the client speaks TLS, and this listener does not",
+        // A TLS alert.
+        [0x15, 3, _, _] => ": the listener uses TLS, and this client does not",
         [b'G', b'E', b'T', b' '] | [b'P', b'O', b'S', b'T'] | [b'H', b'E', b'A', b'D'] => {
             ": the client speaks HTTP, and this listener does not"
         }

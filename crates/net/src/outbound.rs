@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::frame::{FrameReader, Step};
-use crate::handshake::shake_hands;
+use crate::handshake::{HandshakeError, shake_hands};
 use crate::listener::canonical;
 use crate::output::Output;
 use crate::transport::{TlsWriter, split};
@@ -392,8 +392,22 @@ pub(crate) async fn encrypt(
     let mut session: rustls::Connection =
         session.map_err(|error| insecure(error.to_string()))?.into();
     let shaken = shake_hands(stream, &mut session, patience).await;
+    if let Err(HandshakeError::Refused(reason)) = &shaken {
+        log_failed_handshake(host, reason);
+    }
     shaken.map_err(|error| insecure(error.to_string()))?;
     Ok(session)
+}
+
+/// Only this side knows why it rejects a server, and a node retries without reporting each error.
+fn log_failed_handshake(host: &str, reason: &str) {
+    const INTERVAL: Duration = Duration::from_secs(10);
+    static LOGGED: Mutex<Option<std::time::Instant>> = Mutex::new(None);
+    let mut logged = LOGGED.lock();
+    if logged.is_none_or(|at| INTERVAL <= at.elapsed()) {
+        *logged = Some(std::time::Instant::now());
+        tracing::warn!(host, reason, "TLS handshake of an outgoing connection failed");
+    }
 }
 
 /// Tries every address of the host. Each gets its share of the timeout, so that one that does not answer leaves time

@@ -39,7 +39,7 @@ pub(crate) fn not_started(error: &StartError, ports: Ports) -> Failure {
             Failure::new(Exit::Conflict, text).with_hint(hint)
         }
         StartError::Protection(_) | StartError::Security(_) => Failure::new(Exit::Usage, text)
-            .with_hint("docs/security.md shows complete settings."),
+            .with_hint("docs/security.md shows complete settings, and docs/certificates.md the stores and CRLs that work."),
         StartError::Storage(error) => of_storage(error),
         StartError::Quorum(error) if error.blame() == Blame::Operator => {
             Failure::new(Exit::Failed, text).with_hint(

@@ -8,7 +8,7 @@ use openssl::x509::{GeneralNameRef, X509, X509Ref};
 use ottla_types::WallTime;
 
 use crate::extensions::{self, Extensions};
-use crate::name;
+use crate::{ber, name};
 
 /// What a certificate says of its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +86,6 @@ pub(crate) fn alternative_names(certificate: &X509Ref) -> Option<BTreeSet<Vec<u8
     let Some(names) = extensions.get(extensions::SUBJECT_ALT_NAME) else {
         return Some(BTreeSet::new());
     };
-    let names = yasna::parse_ber(&names.value, |all| all.collect_sequence_of(|one| one.read_der()));
+    let names = ber::parse(&names.value, |all| all.collect_sequence_of(|one| one.read_der()));
     Some(names.ok()?.into_iter().collect())
 }

@@ -1,7 +1,7 @@
 //! One certificate revocation list (RFC 5280, section 5), parsed and verified by OpenSSL.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use openssl::pkey::{PKey, Public};
 use openssl::x509::{CrlStatus, X509, X509Crl, X509Ref};
@@ -12,18 +12,19 @@ use crate::certificate::wall_time;
 use crate::error::{Fault, TlsError};
 use crate::extensions::{Extensions, ISSUING_DISTRIBUTION_POINT};
 use crate::trust::is_same_name;
-use crate::{name, pem};
+use crate::{ber, name, pem};
 
 /// How far the CA's clock may be from ours, as in Java.
 const CLOCK_SKEW_MS: i64 = 15 * 60 * 1000;
 
 /// A certificate revocation list. Its signature is verified when it is used.
+#[derive(Clone)]
 pub struct Crl {
-    list: X509Crl,
+    list: Arc<X509Crl>,
     /// Compared instead of the whole list.
     digest: [u8; 32],
     /// The key that the signature was verified with, and the scope. Both take a pass over the whole list.
-    verified: OnceLock<(PKey<Public>, Option<Scope>)>,
+    verified: Arc<OnceLock<(PKey<Public>, Option<Scope>)>>,
 }
 
 impl Crl {
@@ -32,17 +33,47 @@ impl Crl {
     /// # Errors
     /// There is no list, or one is corrupt.
     pub fn parse_all(bytes: &[u8], place: &str) -> Result<Vec<Self>, TlsError> {
+        let malformed = |reason| Fault::malformed(reason).at(place);
         let parse = |der: &[u8]| {
-            let list = X509Crl::from_der(der).map_err(|_| {
-                Fault::malformed("it is corrupt, or is no CRL in PEM or DER").at(place)
-            })?;
-            Ok(Self { list, digest: openssl::sha::sha256(der), verified: OnceLock::new() })
+            let list = X509Crl::from_der(der)
+                .map_err(|_| malformed("it is corrupt, or is no CRL in PEM or DER"))?;
+            if list.to_der().is_ok_and(|own| own.len() < der.len()) {
+                return Err(malformed(
+                    "it has bytes after its CRL; several CRLs must all be in PEM",
+                ));
+            }
+            Ok(Self {
+                list: Arc::new(list),
+                digest: openssl::sha::sha256(der),
+                verified: Arc::default(),
+            })
         };
-        let text = String::from_utf8_lossy(bytes);
-        match pem::sections(&text, "X509 CRL").map_err(|fault| fault.at(place))?.as_slice() {
-            [] => Ok(vec![parse(bytes)?]),
-            sections => sections.iter().map(|section| parse(&section.bytes)).collect(),
+        // Text has no zero byte, and the signature of a CRL begins with one.
+        match (bytes.contains(&0), bytes.first()) {
+            (true, Some(0x30)) | (_, None) => Ok(vec![parse(bytes)?]),
+            (true, _) => Err(malformed(pem::NOT_TEXT)),
+            (false, _) => {
+                let text = String::from_utf8_lossy(bytes);
+                match pem::sections(&text, "X509 CRL").map_err(|fault| fault.at(place))?.as_slice()
+                {
+                    [] => Ok(vec![parse(bytes)?]),
+                    sections => sections.iter().map(|section| parse(&section.bytes)).collect(),
+                }
+            }
         }
+    }
+
+    /// Whether a cache must keep this list beside newly fetched ones: it has been verified, is still valid, and none of them is
+    /// a complete list of the same CA that is at least as new. Otherwise a stale mirror could undo a revocation.
+    pub fn outlasts(&self, fetched: &[Self], now: WallTime) -> bool {
+        let Some((key, _)) = self.verified.get() else { return false };
+        let replaces = |new: &Self| {
+            is_same_name(new.list.issuer_name(), self.list.issuer_name())
+                && self.list.last_update() <= new.list.last_update()
+                && new.is_signed_with(key.clone())
+                && new.verified.get().is_some_and(|(_, scope)| scope.is_some())
+        };
+        self.next_update().is_some_and(|it| now < it) && !fetched.iter().any(replaces)
     }
 
     /// Distinguished name of the CA.
@@ -66,7 +97,10 @@ impl Crl {
     }
 
     pub(crate) fn is_signed_by(&self, issuer: &X509Ref) -> bool {
-        let Ok(key) = issuer.public_key() else { return false };
+        issuer.public_key().is_ok_and(|key| self.is_signed_with(key))
+    }
+
+    fn is_signed_with(&self, key: PKey<Public>) -> bool {
         if let Some((known, _)) = self.verified.get() {
             return known.public_eq(&key);
         }
@@ -135,7 +169,7 @@ impl Scope {
 
     /// Fails for the fields that make a list partial or indirect.
     fn parse(der: &[u8]) -> ASN1Result<Self> {
-        yasna::parse_der(der, |value| {
+        ber::parse(der, |value| {
             value.read_sequence(|fields| {
                 let names = fields.read_optional(|point| {
                     point.read_tagged(Tag::context(0), |name| {

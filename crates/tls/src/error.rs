@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use openssl::asn1::Asn1Time;
 use ottla_types::WallTime;
 use rustls::{CertificateError, OtherError};
 
@@ -144,6 +145,13 @@ pub fn handshake_error_text(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
             format!("invalid peer certificate: {reason}")
+        }
+        rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after, ..
+        }) => {
+            let date = Asn1Time::from_unix(not_after.as_secs().try_into().unwrap_or_default());
+            let date = date.map(|date| date.to_string()).unwrap_or_default();
+            format!("invalid peer certificate: certificate expired on {date}")
         }
         other => other.to_string(),
     }

@@ -3,6 +3,8 @@
 use openssl::x509::{X509CrlRef, X509Ref};
 use yasna::{ASN1Result, BERReader, Tag};
 
+use crate::ber;
+
 /// Object identifiers, as the content bytes of their encoding.
 pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 17];
 pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
@@ -55,7 +57,7 @@ impl Extensions {
     /// Whether the basic constraints say `CA:TRUE`.
     pub(crate) fn is_ca(&self) -> bool {
         let Some(constraints) = self.get(BASIC_CONSTRAINTS) else { return false };
-        let is_ca = yasna::parse_ber(&constraints.value, |value| {
+        let is_ca = ber::parse(&constraints.value, |value| {
             value.read_sequence(|fields| {
                 let is_ca = fields.read_optional(|field| field.read_bool())?;
                 let _path_length = fields.read_optional(|field| field.read_der())?;

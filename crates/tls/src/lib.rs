@@ -10,6 +10,7 @@
 #![doc = include_str!("../README.md")]
 
 mod anchor;
+mod ber;
 mod certificate;
 mod config;
 mod crl;

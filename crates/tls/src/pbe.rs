@@ -4,9 +4,9 @@
 
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockDecryptMut, InnerIvInit, KeyIvInit};
+use openssl::hash::MessageDigest;
 use openssl::pkey::{PKey, Private};
-use pkcs5::der::Decode as _;
-use pkcs5::pbes2;
+use openssl::symm::{self, Cipher};
 use pkcs12::kdf::{self, Pkcs12KeyType};
 use sha1::Sha1;
 use yasna::models::ObjectIdentifier;
@@ -14,7 +14,7 @@ use yasna::{ASN1Result, BERReader};
 use zeroize::Zeroizing;
 
 use crate::error::Fault;
-use crate::store;
+use crate::{ber, store};
 
 /// Java's limit.
 const ITERATIONS_MAX: i32 = 5_000_000;
@@ -55,19 +55,55 @@ impl Algorithm {
         // A wrong password gives correct padding once in 256 times.
         let is_element = |plain: &Plaintext| {
             let skip = |it: BERReader<'_, '_>| it.read_der().map(Zeroizing::new);
-            yasna::parse_ber(plain, skip).is_ok()
+            ber::parse(plain, skip).is_ok()
         };
         candidates.into_iter().flatten().find(is_element).ok_or(Fault::WrongPassword(what))
     }
 
     /// `None` if the padding is wrong.
     fn decrypt_pbes2(&self, data: &[u8], password: &str) -> Result<Option<Plaintext>, Fault> {
-        let parameters = pbes2::Parameters::from_der(&self.parameters)
-            .map_err(|_| unsupported("its cipher or key derivation"))?;
-        // Java has no scrypt either, and its memory would be up to the store.
-        let derivation = parameters.kdf.pbkdf2().ok_or_else(|| unsupported("scrypt"))?;
-        iterations(derivation.iteration_count)?;
-        Ok(parameters.decrypt(password, data).ok().map(Zeroizing::new))
+        let (derivation, encryption) = ber::parse(&self.parameters, |parameters| {
+            parameters.read_sequence(|it| Ok((Self::read(it.next())?, Self::read(it.next())?)))
+        })?;
+        let cipher = match encryption.oid.components().as_slice() {
+            [1, 2, 840, 113_549, 3, 7] => Cipher::des_ede3_cbc(),
+            [2, 16, 840, 1, 101, 3, 4, 1, 2] => Cipher::aes_128_cbc(),
+            [2, 16, 840, 1, 101, 3, 4, 1, 22] => Cipher::aes_192_cbc(),
+            [2, 16, 840, 1, 101, 3, 4, 1, 42] => Cipher::aes_256_cbc(),
+            _ => return Err(unsupported("its cipher")),
+        };
+        let iv = ber::parse(&encryption.parameters, |iv| iv.read_bytes())?;
+        if Some(iv.len()) != cipher.iv_len() {
+            return Err(Fault::malformed("the IV of its cipher has a wrong length"));
+        }
+        let key = derivation.derive_pbkdf2(password, cipher.key_len())?;
+        Ok(symm::decrypt(cipher, &key, Some(&iv), data).ok().map(Zeroizing::new))
+    }
+
+    fn derive_pbkdf2(&self, password: &str, len: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
+        if self.oid.components() != &[1, 2, 840, 113_549, 1, 5, 12] {
+            return Err(unsupported("its key derivation"));
+        }
+        let (salt, count, function) = ber::parse(&self.parameters, |parameters| {
+            parameters.read_sequence(|fields| {
+                let (salt, count) = (fields.next().read_bytes()?, fields.next().read_u32()?);
+                let _key_len = fields.read_optional(|it| it.read_u32())?;
+                Ok((salt, count, fields.read_optional(Self::read)?))
+            })
+        })?;
+        let digest = match function.as_ref().map(|it| it.oid.components().as_slice()) {
+            None | Some([1, 2, 840, 113_549, 2, 7]) => MessageDigest::sha1(),
+            Some([1, 2, 840, 113_549, 2, 8]) => MessageDigest::sha224(),
+            Some([1, 2, 840, 113_549, 2, 9]) => MessageDigest::sha256(),
+            Some([1, 2, 840, 113_549, 2, 10]) => MessageDigest::sha384(),
+            Some([1, 2, 840, 113_549, 2, 11]) => MessageDigest::sha512(),
+            Some(_) => return Err(unsupported("the digest of its key derivation")),
+        };
+        let (count, mut key) =
+            (iterations(count)?.unsigned_abs() as usize, Zeroizing::new(vec![0; len]));
+        openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
+            .map_err(|error| Fault::Malformed(format!("its key cannot be derived: {error}")))?;
+        Ok(key)
     }
 
     /// `None` if the padding is wrong.
@@ -77,7 +113,7 @@ impl Algorithm {
         data: &[u8],
         password: &[u8],
     ) -> Result<Option<Plaintext>, Fault> {
-        let (salt, count) = yasna::parse_ber(&self.parameters, |parameters| {
+        let (salt, count) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((it.next().read_bytes()?, it.next().read_u32()?)))
         })?;
         let count = iterations(count)?;
@@ -103,7 +139,7 @@ impl Algorithm {
 
 /// The algorithm and the ciphertext of an EncryptedPrivateKeyInfo.
 pub(crate) fn parse_encrypted_key(info: &[u8]) -> ASN1Result<(Algorithm, Vec<u8>)> {
-    yasna::parse_ber(info, |info| {
+    ber::parse(info, |info| {
         info.read_sequence(|it| Ok((Algorithm::read(it.next())?, it.next().read_bytes()?)))
     })
 }

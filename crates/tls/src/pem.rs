@@ -10,6 +10,20 @@ use zeroize::Zeroizing;
 use crate::error::Fault;
 use crate::{pbe, store};
 
+/// Why a file that should be PEM is none.
+pub(crate) const NOT_TEXT: &str =
+    "it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text";
+
+/// The text of a store.
+pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, Fault> {
+    let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
+    if text.contains('\0') && !text.contains("-----BEGIN ") {
+        Err(Fault::malformed(NOT_TEXT))
+    } else {
+        Ok(text)
+    }
+}
+
 /// One section: the label after BEGIN, and the decoded bytes.
 pub(crate) struct Section<'a> {
     label: &'a str,

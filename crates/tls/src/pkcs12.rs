@@ -17,6 +17,7 @@ use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Result, BERReader, DERWriter, Tag};
 use zeroize::Zeroizing;
 
+use crate::ber;
 use crate::error::Fault;
 use crate::pbe::{self, Algorithm};
 use crate::store::{self, Entry, Passwords};
@@ -93,7 +94,7 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
 
 /// Reads all entries. Without a password the MAC is not verified, as in Java.
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
-    let (content, mac) = yasna::parse_ber(bytes, |store| {
+    let (content, mac) = ber::parse(bytes, |store| {
         store.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
             Ok((Typed::read(fields.next())?, fields.read_optional(MacData::read)?))
@@ -107,13 +108,13 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         mac.verify(&safe, password)?;
     }
     let mut bags = Bags::default();
-    for part in yasna::parse_ber(&safe, |parts| parts.collect_sequence_of(Typed::read))? {
+    for part in ber::parse(&safe, |parts| parts.collect_sequence_of(Typed::read))? {
         let contents = match part.oid() {
             DATA => part.octets()?,
             ENCRYPTED_DATA => decrypt(&part.value, passwords.store)?,
             _ => return Err(Fault::malformed("a part of it is encrypted with a key")),
         };
-        for bag in yasna::parse_ber(&contents, |bags| bags.collect_sequence_of(Typed::read))? {
+        for bag in ber::parse(&contents, |bags| bags.collect_sequence_of(Typed::read))? {
             bags.add(bag, passwords)?;
         }
     }
@@ -143,7 +144,7 @@ impl Typed {
     }
 
     fn octets(&self) -> ASN1Result<Zeroizing<Vec<u8>>> {
-        yasna::parse_ber(&self.value, |it| it.read_bytes()).map(Zeroizing::new)
+        ber::parse(&self.value, |it| it.read_bytes()).map(Zeroizing::new)
     }
 }
 
@@ -226,7 +227,7 @@ where
 
 /// Decrypts an EncryptedData. Without a password the empty one is tried.
 fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, Fault> {
-    let (algorithm, data) = yasna::parse_ber(data, |data| {
+    let (algorithm, data) = ber::parse(data, |data| {
         data.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
             fields.next().read_sequence(|content| {
@@ -262,7 +263,7 @@ impl Bags {
                 self.keys.push((bag.attributes, key.transpose()?));
             }
             CERTIFICATE_BAG => {
-                let value = yasna::parse_ber(&bag.value, Typed::read)?;
+                let value = ber::parse(&bag.value, Typed::read)?;
                 if value.oid() == X509_CERTIFICATE {
                     let certificate = store::parse_certificate(&value.octets()?)?;
                     self.certificates.push((bag.attributes, certificate));

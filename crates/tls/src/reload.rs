@@ -16,7 +16,7 @@ use crate::config::{self, Curves};
 use crate::crl::Crl;
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
-use crate::store::{Identity, Stores};
+use crate::store::{self, Identity, Stores};
 use crate::trust;
 
 /// The current configuration of a listener.
@@ -120,10 +120,21 @@ impl<C> Reloadable<C> {
     /// Reads the same files again. Returns whether anything has changed.
     ///
     /// # Errors
-    /// As [`Self::replace`].
+    /// As [`Self::replace`]. A new CRL file is applied even if a store cannot be.
     pub fn reload(&self, now: WallTime) -> Result<bool, TlsError> {
         let settings = self.loaded.lock().0.clone();
-        self.replace(settings, now)
+        self.replace(settings, now).or_else(|error| self.reload_crls(now).and(Err(error)))
+    }
+
+    fn reload_crls(&self, now: WallTime) -> Result<(), TlsError> {
+        let mut loaded = self.loaded.lock();
+        let stores = Stores { crls: store::crls(&loaded.0)?, ..loaded.1.clone() };
+        check_new_crls(&loaded.0, &loaded.1, &stores, now)?;
+        if stores.crls != loaded.1.crls {
+            self.configs.store(Arc::new((self.build)(&loaded.0, &stores)?));
+            loaded.1 = stores;
+        }
+        Ok(())
     }
 
     /// Takes other settings. Returns whether anything has changed.
@@ -140,6 +151,24 @@ impl<C> Reloadable<C> {
         self.configs.store(Arc::new(configs));
         *loaded = (settings, stores);
         Ok(true)
+    }
+
+    /// Whether these are the settings in use.
+    pub fn has_settings(&self, settings: &TlsSettings) -> bool {
+        self.loaded.lock().0 == *settings
+    }
+
+    /// Takes other settings as a start would, without the rules of [`Self::replace`]. This is for settings that were validated
+    /// against stores other than those in use, such as before a restart.
+    ///
+    /// # Errors
+    /// A store cannot be used. The old configuration stays then.
+    pub fn reset(&self, settings: TlsSettings) -> Result<(), TlsError> {
+        let stores = Stores::load(&settings)?;
+        let mut loaded = self.loaded.lock();
+        self.configs.store(Arc::new((self.build)(&settings, &stores)?));
+        *loaded = (settings, stores);
+        Ok(())
     }
 
     /// What [`Self::replace`] would return; nothing is changed.
@@ -172,6 +201,7 @@ impl<C> Reloadable<C> {
             return Ok(None);
         }
         compatible(settings, &loaded.1, stores)?;
+        check_new_crls(settings, &loaded.1, stores, now)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
@@ -185,6 +215,23 @@ impl<C> fmt::Debug for Reloadable<C> {
             .field("certificate", &self.certificate())
             .finish_non_exhaustive()
     }
+}
+
+/// Fails for a new file with which every peer would be rejected.
+fn check_new_crls(
+    settings: &TlsSettings,
+    old: &Stores,
+    new: &Stores,
+    now: WallTime,
+) -> Result<(), TlsError> {
+    let Some((path, crls)) = settings.crl_file.as_ref().zip(new.crls.as_ref()) else {
+        return Ok(());
+    };
+    if new.crls == old.crls || crls.iter().any(|crl| crl.next_update().is_some_and(|it| now < it)) {
+        return Ok(());
+    }
+    let place = format!("CRL file {}", path.display());
+    Err(TlsError::NotAllowed { place, reason: "all its CRLs have expired".to_owned() })
 }
 
 /// Kafka's rules for stores of a listener that runs.

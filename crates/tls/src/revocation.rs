@@ -58,7 +58,11 @@ impl Revocation {
     }
 
     fn check(&self, own: &X509, issuer: &X509, now: WallTime) -> Result<(), CertificateError> {
-        let mut reason = "there is no CRL of its issuer".to_owned();
+        let mut reason = match self.file.is_none() && distribution_points(own).is_empty() {
+            true => "it names no CRL distribution point",
+            false => "there is no CRL of its issuer",
+        }
+        .to_owned();
         let mut is_covered = false;
         for (index, source) in self.sources(own).enumerate() {
             let mut source_covers = false;

@@ -1,11 +1,13 @@
 //! Key stores and trust stores of any format, read whole.
 
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 use ottla_types::{Secret, WallTime};
+use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
@@ -41,6 +43,7 @@ impl<'a> Passwords<'a> {
 }
 
 /// The stores of some settings. The private keys are not kept here.
+#[derive(Clone)]
 pub(crate) struct Stores {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Option<Vec<X509>>,
@@ -48,6 +51,7 @@ pub(crate) struct Stores {
 }
 
 /// What a node shows to its peers.
+#[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) place: String,
     /// Aliases and chains of all entries.
@@ -58,13 +62,30 @@ pub(crate) struct Identity {
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        let crls = settings.crl_file.as_ref().map(|path| {
-            let place = format!("CRL file {}", path.display());
-            Crl::parse_all(&read(path, &place)?, &place).map(Arc::from)
-        });
-        let crls = crls.transpose()?;
-        Ok(Self { identity: identity(settings)?, trusted: trusted(settings)?, crls })
+        Ok(Self {
+            identity: identity(settings)?,
+            trusted: trusted(settings)?,
+            crls: crls(settings)?,
+        })
     }
+}
+
+/// The CRL files in use, by their SHA-256. Listeners and reloads share them: a million entries take seconds to parse.
+static PARSED_CRL_FILES: Mutex<BTreeMap<[u8; 32], Weak<[Crl]>>> = Mutex::new(BTreeMap::new());
+
+pub(crate) fn crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
+    let Some(path) = &settings.crl_file else { return Ok(None) };
+    let place = format!("CRL file {}", path.display());
+    let bytes = read(path, &place)?;
+    let digest = openssl::sha::sha256(&bytes);
+    let mut parsed = PARSED_CRL_FILES.lock();
+    parsed.retain(|_, crls| crls.strong_count() > 0);
+    let crls = match parsed.get(&digest).and_then(Weak::upgrade) {
+        Some(crls) => crls,
+        None => Crl::parse_all(&bytes, &place)?.into(),
+    };
+    parsed.insert(digest, Arc::downgrade(&crls));
+    Ok(Some(crls))
 }
 
 fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
@@ -79,8 +100,7 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
             let place = format!("key store {}", path.display());
             let bytes = read(path, &place)?;
             let entries = if settings.key_store_type == StoreType::Pem {
-                let text = String::from_utf8_lossy(&bytes);
-                pem_identity(&text, &text, key_password)
+                pem::text(&bytes).and_then(|text| pem_identity(&text, &text, key_password))
             } else {
                 let store = settings.key_store_password.as_ref().map(Secret::expose);
                 binary(&bytes, Passwords { store, key: key_password, opens_keys: true })
@@ -110,7 +130,7 @@ fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
             let place = format!("trust store {}", path.display());
             let bytes = read(path, &place)?;
             let found = if settings.trust_store_type == StoreType::Pem {
-                pem::certificates(&String::from_utf8_lossy(&bytes))
+                pem::text(&bytes).and_then(|text| pem::certificates(&text))
             } else {
                 let store = settings.trust_store_password.as_ref().map(Secret::expose);
                 let entries = binary(&bytes, Passwords { store, key: None, opens_keys: false });
@@ -192,7 +212,12 @@ fn certified(
     if !own.public_key().is_ok_and(|public| public.public_eq(key)) {
         return Err(TlsError::KeyDoesNotFit { place: place.to_owned(), name: subject(own) });
     }
-    let unsupported = || Fault::Malformed(format!("its private key is none of {SUPPORTED_KEYS}"));
+    let unsupported = || {
+        Fault::Malformed(format!(
+            "its private key of {} bits is not supported; these are: {SUPPORTED_KEYS}",
+            key.bits()
+        ))
+    };
     let key = PrivateKey::new(key.clone()).ok_or_else(|| unsupported().at(place))?;
     let chain = chain.iter().map(|it| it.to_der().map(Into::into)).collect::<Result<_, _>>();
     let chain =

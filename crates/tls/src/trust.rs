@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use openssl::error::ErrorStack;
+use openssl::nid::{Nid, SignatureAlgorithms};
+use openssl::pkey::Id;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags, X509VerifyParam};
@@ -18,7 +20,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::anchor::anchor;
 use crate::certificate::{self, subject, wall_time};
 use crate::error::rejection;
-use crate::extensions::{Extensions, NETSCAPE_CERT_TYPE};
+use crate::extensions::{Extensions, NAME_CONSTRAINTS, NETSCAPE_CERT_TYPE};
 use crate::revocation::Revocation;
 use crate::scheme::{self, SUPPORTED_KEYS};
 
@@ -75,7 +77,10 @@ impl Trust {
         }
         let own = parse(own)?;
         if !own.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
-            return Err(rejected(&own, &format!("its key is none of {SUPPORTED_KEYS}")));
+            return Err(rejected(
+                &own,
+                &format!("its key is not supported; these are: {SUPPORTED_KEYS}"),
+            ));
         }
         // As in Java, a trusted certificate needs no issuer and does not expire.
         if self.certificates().any(|trusted| *trusted == own) {
@@ -83,41 +88,73 @@ impl Trust {
             return Ok(own);
         }
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let path = self.build_path(&own, &intermediates, now)?;
+        let (path, trusted) = self.build_path(&own, &intermediates, now)?;
         check_usage(&own, role).map_err(|reason| rejected(&own, reason))?;
+        // An intermediate CA in the trust store can be revoked by its issuer.
+        if !is_self_issued(trusted) {
+            self.revocation.check_trusted(trusted)?;
+        }
         self.revocation.check_path(&path, now)?;
         Ok(own)
     }
 
-    /// The validated path from `own` to an anchor. Each anchor is tried alone, because OpenSSL tries only the first of a
-    /// name, and during a CA rotation two often have the same.
+    /// The shortest validated path from `own` to an anchor, and that anchor's certificate in the trust store. Each anchor is
+    /// tried alone, because OpenSSL tries only the first of a name, and during a CA rotation two often have the same.
     fn build_path(
         &self,
         own: &X509,
         intermediates: &[X509],
         now: UnixTime,
-    ) -> Result<Vec<X509>, CertificateError> {
+    ) -> Result<(Vec<X509>, &X509), CertificateError> {
         let is_named = |trusted: &X509| {
             let mut sent = [own].into_iter().chain(intermediates);
             sent.any(|it| is_same_name(it.issuer_name(), trusted.subject_name()))
         };
-        let named = self.trusted.iter().filter(|(trusted, _)| is_named(trusted));
-        let anchors = named.filter_map(|(it, built)| built.get_or_init(|| anchor(it)).as_ref());
-        let mut error = CertificateError::UnknownIssuer;
-        for anchor in anchors {
-            let outcome = validate(own, intermediates, anchor, |parameters| {
-                parameters.set_time(now.as_secs().try_into().unwrap_or_default());
-                parameters.set_auth_level(SECURITY_LEVEL);
-                parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
-            });
+        let (mut paths, mut error) = (Vec::new(), CertificateError::UnknownIssuer);
+        for (trusted, built) in self.trusted.iter().filter(|(trusted, _)| is_named(trusted)) {
+            let Some(anchor) = built.get_or_init(|| anchor(trusted)) else { continue };
+            let is_namesake = is_signed_by_namesake(own, anchor);
+            let outcome = validate(
+                own,
+                intermediates,
+                if is_namesake { own } else { anchor },
+                |parameters| {
+                    parameters.set_time(now.as_secs().try_into().unwrap_or_default());
+                    parameters.set_auth_level(SECURITY_LEVEL);
+                    parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
+                },
+            );
             match outcome.map_err(|error| rejected(own, &error.to_string()))? {
-                Ok(path) => return Ok(path),
+                Ok(_) if is_namesake => paths.push((vec![own.clone(), anchor.clone()], trusted)),
+                Ok(path) => paths.push((path, trusted)),
                 Err((result, _)) if NO_ISSUER.contains(&result.as_raw()) => {}
                 Err((result, culprit)) => error = explain(result, &culprit, now),
             }
         }
-        Err(error)
+        paths.into_iter().min_by_key(|(path, _)| path.len()).ok_or(error)
     }
+}
+
+fn is_self_issued(certificate: &X509Ref) -> bool {
+    is_same_name(certificate.issuer_name(), certificate.subject_name())
+}
+
+/// Whether the anchor has signed a certificate that has the anchor's own name, as when both were made for `CN=localhost`. OpenSSL
+/// takes that for self-signed and builds no path. So this checks what concerns the link, and OpenSSL checks the certificate
+/// alone. An anchor with name constraints is left to OpenSSL.
+fn is_signed_by_namesake(own: &X509Ref, anchor: &X509Ref) -> bool {
+    let algorithm = own.signature_algorithm().object().nid();
+    let is_strong = |it: SignatureAlgorithms| {
+        [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&it.digest)
+            || [Id::ED25519, Id::ED448].contains(&Id::from_raw(it.pkey.as_raw()))
+    };
+    is_self_issued(own)
+        && is_same_name(own.issuer_name(), anchor.subject_name())
+        && algorithm.signature_algorithms().is_some_and(is_strong)
+        && Extensions::of_certificate(anchor).is_some_and(|it| it.get(NAME_CONSTRAINTS).is_none())
+        && anchor
+            .public_key()
+            .is_ok_and(|key| scheme::is_supported(&key) && own.verify(&key).unwrap_or(false))
 }
 
 /// The validated path, or OpenSSL's reason with the certificate that it is about.

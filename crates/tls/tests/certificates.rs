@@ -61,9 +61,11 @@ fn what_java_accepts_is_accepted_from_clients_and_servers() {
 #[test]
 fn each_rejection_has_its_reason() {
     let reasons = [
-        ("reject-expired", "certificate expired"),
-        ("reject-expired-intermediate", "certificate expired"),
+        ("reject-expired", "certificate expired on Feb  1 00:00:00 2020"),
+        ("reject-expired-intermediate", "certificate expired on Feb  1 00:00:00 2020"),
+        ("reject-expired-namesake", "certificate expired on Feb  1 00:00:00 2020"),
         ("reject-explicit-policy", "no explicit policy"),
+        ("reject-forged-namesake", "UnknownIssuer"),
         ("reject-impostor", "signature failure"),
         ("reject-issued-by-client", "invalid CA certificate"),
         ("reject-issued-by-pinned", "UnknownIssuer"),
@@ -85,6 +87,7 @@ fn each_rejection_has_its_reason() {
         ("strict-explicit-policy", "no explicit policy"),
         ("strict-rsa1024-ca", "RSA below 2048 bits are not accepted"),
         ("strict-sha1", "SHA-1 and RSA below 2048 bits are not accepted"),
+        ("strict-sha1-namesake", "UnknownIssuer"),
     ];
     assert_eq!(reasons.map(|(name, _)| name)[..], [names("reject-"), names("strict-")].concat());
     let usual = peer("accept-usual");
@@ -135,6 +138,9 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
             "revokes-issuing.pem issuing.pem",
             "CN=issuing,O=Ottla\": it is revoked",
         ),
+        ("accept-two-anchors", "also-trusted.pem", ""),
+        ("accept-two-anchors", "also-trusted.pem revokes-issuing.pem", "it is revoked"),
+        ("accept-version1-namesake", "issuing.pem", "there is no CRL of its issuer"),
         ("accept-pinned", "root.pem", ""),
         ("accept-pinned", "revokes-pinned.pem", "it is revoked"),
     ] {
@@ -149,6 +155,8 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
 
     // A new file applies with the next reload, and a corrupt one leaves the old in use.
     std::fs::write(&path, crl_bytes("root.pem")).unwrap();
+    let key_store = path.with_extension("pem");
+    std::fs::copy(verifier.key_store.replace(key_store.clone()).unwrap(), &key_store).unwrap();
     let (tls, client) =
         (ServerTls::server(verifier).unwrap(), peer("crl-client").client_config().unwrap());
     let is_accepted = || connect(tls.config(), Arc::clone(&client), "localhost").is_ok();
@@ -159,6 +167,12 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
     assert!(
         tls.reload(NOW).unwrap_err().to_string().contains("no CRL in PEM or DER") && !is_accepted()
     );
+    std::fs::write(&path, crl_bytes("expired.pem")).unwrap();
+    assert!(tls.reload(NOW).unwrap_err().to_string().contains("all its CRLs have expired"));
+    // A missing key store does not hold a CRL back.
+    std::fs::remove_file(key_store).unwrap();
+    std::fs::write(&path, crl_bytes("root.pem")).unwrap();
+    assert!(tls.reload(NOW).is_err() && is_accepted());
     std::fs::remove_file(path).unwrap();
 }
 
@@ -189,7 +203,7 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
         }
     }
     let mut verifier = checking(peer("accept-usual"));
-    assert!(as_client("accept-usual", &verifier).contains("there is no CRL of its issuer"));
+    assert!(as_client("accept-usual", &verifier).contains("it names no CRL distribution point"));
     // A file that is older does not hide what the distribution point says.
     verifier.crl_file = Some(stores("certificates/crl-root.pem"));
     assert!(as_client("crl-client", &verifier).contains("it is revoked"));
@@ -198,4 +212,40 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
     verifier.crl_fetcher =
         Some(CrlFetcher::new(|url| panic!("{url} is of an untrusted certificate")));
     assert!(as_server("crl-client", &verifier).contains("UnknownIssuer"));
+}
+
+#[test]
+fn nothing_in_a_crl_file_is_skipped() {
+    let (pem, der) = (crl_bytes("root.pem"), crl_bytes("revokes.der"));
+    let utf16 = Vec::from_iter([0xff, 0xfe].into_iter().chain(pem.iter().flat_map(|it| [*it, 0])));
+    for (parts, reason) in [
+        ([&der, &der], "bytes after its CRL"),
+        ([&der, &pem], "bytes after its CRL"),
+        ([&pem, &der], "binary or UTF-16"),
+        ([&pem, &utf16], "binary or UTF-16"),
+    ] {
+        let error =
+            Crl::parse_all(&parts.map(Vec::as_slice).concat(), "f").unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn a_verified_crl_is_replaced_only_by_a_usable_one_that_is_not_older() {
+    let parse = |name| Crl::parse_all(&crl_bytes(name), "f").unwrap();
+    let mut verifier = peer("accept-usual");
+    verifier.crl_file = Some(stores("certificates/crl-own-partition.pem"));
+    let tls = ServerTls::server(verifier).unwrap();
+    connect(tls.config(), peer("crl-client").client_config().unwrap(), "localhost").unwrap();
+    let crls = tls.crls();
+    for (name, is_kept) in [
+        ("own-partition.pem", false),
+        ("expired.pem", true),
+        ("impostor.pem", true),
+        ("issuing.pem", true),
+        ("some-reasons.pem", true),
+    ] {
+        assert_eq!(crls.first().unwrap().outlasts(&parse(name), NOW), is_kept, "{name}");
+    }
+    assert!(!parse("root.pem").first().unwrap().outlasts(&[], NOW), "it was never verified");
 }

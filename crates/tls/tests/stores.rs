@@ -123,6 +123,10 @@ fn errors_name_the_file_and_the_cause() {
     }
     let as_is = |name: &str| with(name, |_| {});
     assert_eq!(as_is("missing.p12"), "key store missing.p12 cannot be read");
+    assert_eq!(
+        with("server.p12", |s| (s.key_store_type, s.key_store_password) = (StoreType::Pem, None)),
+        "key store server.p12 cannot be used: it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text"
+    );
     assert_eq!(as_is("trust.p12"), "key store trust.p12 has no private key");
     assert_eq!(as_is("ca.pem"), "key store ca.pem has no private key");
     assert_eq!(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
-use ottla_config::{Target, is_list, is_listener_config, is_security_config, table};
+use ottla_config::{Target, is_list, table};
 use ottla_links::Forwarder;
 use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_partitions::Refusal;
@@ -22,7 +22,7 @@ use ottla_types::ErrorCode;
 
 use super::broker_loggers;
 use super::forward::forward;
-use crate::node::{apply_security, validate_security};
+use crate::node::{affects_listeners, apply_security, changed_keys, validate_security};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
@@ -333,10 +333,7 @@ fn check_broker(
     layers.validate_change(target, &configs).map_err(|error| invalid(error.to_string()))?;
     let changed = layers.with_target(target, &configs);
     // AlterConfigs also removes the configs that it does not name.
-    let removes = |name: &String| {
-        affects_listeners(name) && layers.texts().get(name) != changed.texts().get(name)
-    };
-    if !changes_security(asked) && !layers.texts().keys().any(removes) {
+    if !changes_security(asked) && !changed_keys(&layers, &changed).any(affects_listeners) {
         return Ok(());
     }
     // The errors show which files exist here, so this cannot wait for the controller's authorization.
@@ -344,16 +341,13 @@ fn check_broker(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return Err(Refusal::with_text(code, code.message()));
     }
-    validate_security(parts, &changed).map_err(invalid)
+    validate_security(parts, &changed, &Vec::from_iter(asked.changes.iter().map(|it| it.name)))
+        .map_err(invalid)
 }
 
 fn changes_security(asked: &AlteredResource<'_>) -> bool {
     asked.kind == ConfigKind::Broker.code()
         && asked.changes.iter().any(|change| affects_listeners(change.name))
-}
-
-fn affects_listeners(name: &str) -> bool {
-    is_security_config(name) || is_listener_config(name)
 }
 
 /// For a request that a client has sent straight to this controller: rejects changes of this node's own security configs that

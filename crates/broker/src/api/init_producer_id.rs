@@ -58,7 +58,9 @@ pub(crate) fn handle(
 fn check(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
         let may_write = || ctx.rights.allow_some(Operation::Write, ResourceType::Topic);
-        return ctx.check_cluster().or_else(|code| if may_write() { Ok(()) } else { Err(code) });
+        // The last check repeats the first, so that the denial is in the audit log.
+        let is_allowed = || may_write() || ctx.rights.allow_cluster(Operation::IdempotentWrite);
+        return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });
     };
     ctx.check_transactional_id(id)?;
     let (two_phases, kind) = (Operation::TwoPhaseCommit, ResourceType::TransactionalId);

@@ -11,6 +11,7 @@ use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
 use tokio::task::JoinHandle;
 
+use super::reconfigure::{apply_security, with_cause};
 use crate::parts::Parts;
 
 /// How often the files of certificates are looked at.
@@ -75,9 +76,12 @@ pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTre
     for (listener, settings) in settings(config, texts) {
         new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
         let renewed = settings.and_then(|settings| match old.get(listener) {
-            Some(tls) => tls.replace(settings.clone(), now).inspect(|is_changed| {
-                is_changed.then(|| warn_of_ignored_suites(listener, &settings));
-            }),
+            Some(tls) if tls.has_settings(&settings) => tls.reload(now),
+            // They were validated against the stores of that time, which need not be the static ones that a start has.
+            Some(tls) => {
+                warn_of_ignored_suites(listener, &settings);
+                tls.reset(settings).map(|()| true)
+            }
             None => {
                 load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())
             }
@@ -99,7 +103,9 @@ fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
     match renewed {
         Ok(true) => tracing::info!(%listener, "new certificates are in use"),
         Ok(false) => {}
-        Err(error) => tracing::error!(%listener, %error, "the old certificates stay in use"),
+        Err(error) => {
+            tracing::error!(%listener, error = %with_cause(&error), "the old certificates stay in use")
+        }
     }
 }
 
@@ -141,6 +147,10 @@ pub(super) fn watch(parts: &Arc<Parts>) -> JoinHandle<()> {
 }
 
 fn look(parts: &Parts) {
+    let is_outdated = !parts.outdated_listeners.lock().is_empty();
+    if is_outdated {
+        apply_security(parts);
+    }
     let _one = parts.outdated_listeners.lock();
     let now = parts.node.clock.wall();
     for (listener, tls) in parts.certificates.load().iter() {
@@ -149,7 +159,7 @@ fn look(parts: &Parts) {
     let outgoing = parts.node.outgoing.load_full();
     for security in [&outgoing.brokers, &outgoing.controllers] {
         let renewed = security.tls.as_ref().map_or(Ok(false), |tls| tls.reload(now));
-        log_renewal("of other nodes", renewed);
+        log_renewal("(outgoing)", renewed);
     }
 }
 

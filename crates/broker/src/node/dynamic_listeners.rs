@@ -6,11 +6,12 @@ use std::time::Duration;
 use ottla_config::{BrokerConfig, Listener};
 use ottla_controller::lifecycle::Advertised;
 use ottla_net::{ListenersHandle, run_blocking};
+use ottla_tls::ServerTls;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::listeners::{bind_one, limit_connections, with_real_ports};
-use super::reconfigure::apply_security;
+use super::reconfigure::{apply_security, with_cause};
 use crate::parts::Parts;
 
 /// How often a listener that could not be opened is tried again.
@@ -27,19 +28,37 @@ pub(super) fn check_addresses(parts: &Parts, changed: &BrokerConfig) -> Result<(
         removed.any(|old| old.port == it.port)
     };
     let mut added = changed.listeners.all.iter().filter(is_added).filter(|it| !is_taken_over(it));
-    added.try_for_each(|listener| bind_one(changed, listener, None).map(drop).map_err(with_cause))
+    added.try_for_each(|listener| {
+        bind_one(changed, listener, None).map(drop).map_err(|error| with_cause(&error))
+    })
 }
 
-fn with_cause(error: ottla_net::BindError) -> String {
-    let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
-    format!("{error}{}", cause.unwrap_or_default())
+/// Listeners, each with the certificates that its acceptor holds.
+pub(super) type OpenListeners = Vec<(Listener, Option<Arc<ServerTls>>)>;
+
+/// The configured listeners with their current certificates.
+pub(super) fn configured(parts: &Parts) -> OpenListeners {
+    let (config, certificates) = (parts.node.config.load(), parts.certificates.load());
+    config
+        .listeners
+        .all
+        .iter()
+        .map(|it| (it.clone(), certificates.get(&it.name).cloned()))
+        .collect()
+}
+
+/// A listener that was removed and added again has other certificates, and only those get later changes.
+fn contains(all: &OpenListeners, (listener, tls): &(Listener, Option<Arc<ServerTls>>)) -> bool {
+    all.iter().any(|(it, own)| {
+        it == listener && own.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)
+    })
 }
 
 /// Starts the task that keeps the open listeners, which are `open` now, equal to the configured ones.
 pub(super) fn follow(
     parts: &Arc<Parts>,
     server: ListenersHandle,
-    open: Vec<Listener>,
+    open: OpenListeners,
     advertised: watch::Sender<Vec<Advertised>>,
 ) -> JoinHandle<()> {
     let mut follower = Follower { parts: parts.clone(), server, open, advertised };
@@ -59,46 +78,56 @@ pub(super) fn follow(
 struct Follower {
     parts: Arc<Parts>,
     server: ListenersHandle,
-    open: Vec<Listener>,
+    open: OpenListeners,
     advertised: watch::Sender<Vec<Advertised>>,
 }
 
 impl Follower {
     /// Returns whether all configured listeners are open.
     async fn reconcile(&mut self) -> bool {
+        // Between the change of the config and that of the certificates they do not fit; a notification follows.
+        let (wanted, before) = (configured(&self.parts), self.open.clone());
         let config = self.parts.node.config.load_full();
-        let (wanted, before) = (&config.listeners.all, self.open.clone());
-        self.open.retain(|it| wanted.contains(it));
-        for removed in before.iter().filter(|it| !wanted.contains(it)) {
+        self.open.retain(|it| contains(&wanted, it));
+        let mut is_changed = self.open.len() < before.len();
+        for (removed, _) in before.iter().filter(|it| !contains(&wanted, it)) {
             self.server.remove(&removed.name).await;
             tracing::info!(listener = removed.name, "closed the listener and its connections");
         }
-        for added in wanted.iter().filter(|it| !before.contains(it)) {
-            match run_blocking(|| self.add(&config, added)) {
-                Ok(()) => self.open.push(added.clone()),
+        for (listener, tls) in wanted.iter().filter(|it| !contains(&before, it)) {
+            match run_blocking(|| self.add(&config, listener, tls.clone())) {
+                Ok(()) => {
+                    self.open.push((listener.clone(), tls.clone()));
+                    is_changed = true;
+                }
                 Err(error) => tracing::error!(
-                    listener = added.name,
+                    listener = listener.name,
                     error,
                     "cannot open the listener; retrying"
                 ),
             }
         }
-        if self.open != before {
+        if is_changed {
             limit_connections(&self.parts);
-            let mut advertised = config.listeners.advertised.clone();
-            advertised.retain(|it| self.open.iter().any(|open| open.name == it.name));
+            let mut advertised = self.parts.node.config.load().listeners.advertised.clone();
+            advertised.retain(|it| self.open.iter().any(|(open, _)| open.name == it.name));
             let advertised = with_real_ports(&advertised, &self.server.addresses());
             self.advertised.send_if_modified(|old| std::mem::replace(old, advertised) != *old);
         }
         self.open.len() == wanted.len()
     }
 
-    fn add(&self, config: &BrokerConfig, listener: &Listener) -> Result<(), String> {
+    fn add(
+        &self,
+        config: &BrokerConfig,
+        listener: &Listener,
+        tls: Option<Arc<ServerTls>>,
+    ) -> Result<(), String> {
         let name = &listener.name;
-        let tls = listener.protocol.has_tls().then(|| {
-            self.parts.certificates.load().get(name).cloned().ok_or("its key store is not loaded")
-        });
-        let bound = bind_one(config, listener, tls.transpose()?).map_err(with_cause)?;
+        if listener.protocol.has_tls() != tls.is_some() {
+            return Err("its security settings are not applied".to_owned());
+        }
+        let bound = bind_one(config, listener, tls).map_err(|error| with_cause(&error))?;
         tracing::info!("listening on {} ({name})", bound.address());
         if config.listeners.advertised.iter().all(|it| it.name != *name) {
             tracing::warn!(

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, Layers, RevocationConfig, Texts, is_security_config};
+use ottla_config::{
+    BrokerConfig, Layers, RevocationConfig, Texts, is_listener_config, is_security_config,
+};
 use ottla_links::{Outgoing, tls_settings};
 use ottla_net::run_blocking;
 use ottla_tls::{ServerTls, TlsError};
@@ -18,16 +20,51 @@ use crate::parts::Parts;
 /// How often a listener that is still closed tries its settings again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Checks that the node could apply these configs now. It reads files and binds ports, so the caller must be authorized.
-pub(crate) fn validate_security(parts: &Parts, layers: &Layers) -> Result<(), String> {
+/// Stands for the outgoing connections among the outdated listeners, whose names are in upper case.
+const OUTGOING: &str = "outgoing";
+
+/// Checks that the node could apply these configs now; `named` are the keys of the request. It reads files and binds ports,
+/// so the caller must be authorized.
+pub(crate) fn validate_security(
+    parts: &Parts,
+    layers: &Layers,
+    named: &[&str],
+) -> Result<(), String> {
+    let before = parts.node.layers.load_full();
+    let keys = Vec::from_iter(changed_keys(&before, layers).chain(named.iter().copied()));
+    // A store of one listener that cannot be read must not block a change of another.
+    let is_affected = |listener: &str| {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        let mut keys = keys.iter().filter(|key| affects_listeners(key));
+        keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
+    };
     run_blocking(|| {
         let (config, texts) = resolved(parts, layers)?;
         reject_inert(parts, layers, &config)?;
-        validate_certificates(parts, &config, &texts)?;
+        validate_certificates(parts, &config, &texts, &is_affected)?;
         parts.authentication.logins(&config)?;
-        outgoing(parts, &config, &texts)?;
+        let listeners = &config.listeners;
+        if listeners
+            .controller_names
+            .iter()
+            .chain([&listeners.inter_broker])
+            .any(|it| is_affected(it))
+        {
+            outgoing(parts, &config, &texts, true)?;
+        }
         dynamic_listeners::check_addresses(parts, &config)
     })
+}
+
+/// Whether a config says which listeners there are, or how they are protected.
+pub(crate) fn affects_listeners(name: &str) -> bool {
+    is_security_config(name) || is_listener_config(name)
+}
+
+/// The keys whose effective values differ.
+pub(crate) fn changed_keys<'a>(old: &'a Layers, new: &'a Layers) -> impl Iterator<Item = &'a str> {
+    let (old, new) = (old.texts(), new.texts());
+    old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).map(String::as_str)
 }
 
 fn reject_inert(parts: &Parts, layers: &Layers, config: &BrokerConfig) -> Result<(), String> {
@@ -47,9 +84,12 @@ fn validate_certificates(
     parts: &Parts,
     config: &BrokerConfig,
     texts: &Texts,
+    is_affected: &dyn Fn(&str) -> bool,
 ) -> Result<(), String> {
     let (current, now) = (parts.certificates.load_full(), parts.node.clock.wall());
-    for (listener, settings) in certificates::settings(config, texts) {
+    for (listener, settings) in
+        certificates::settings(config, texts).filter(|(it, _)| is_affected(it))
+    {
         let check = || {
             let settings = settings?;
             let Some(tls) = current.get(listener) else {
@@ -61,7 +101,8 @@ fn validate_certificates(
             }
             Ok(())
         };
-        check().map_err(|error: TlsError| format!("listener {listener}: {error}"))?;
+        check()
+            .map_err(|error: TlsError| format!("listener {listener}: {}", with_cause(&error)))?;
     }
     Ok(())
 }
@@ -84,10 +125,13 @@ pub(crate) fn apply_security(parts: &Parts) {
 /// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
 fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
     let (config, texts) = resolved(parts, &parts.node.layers.load())?;
-    let outdated = certificates::apply(parts, &config, &texts);
-    match outgoing(parts, &config, &texts) {
+    let mut outdated = certificates::apply(parts, &config, &texts);
+    match outgoing(parts, &config, &texts, false) {
         Ok(outgoing) => parts.node.outgoing.store(Arc::new(outgoing)),
-        Err(error) => tracing::error!(error, "connections to other nodes keep their old settings"),
+        Err(error) => {
+            tracing::error!(error, "connections to other nodes keep their old settings");
+            outdated.insert(OUTGOING.to_owned());
+        }
     }
     parts.authentication.replace(parts.authentication.logins(&config)?);
     Ok(outdated)
@@ -127,8 +171,14 @@ fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
     is_outdated
 }
 
-/// The protection of outgoing connections, whose certificates may change only as those of listeners may.
-fn outgoing(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> Result<Outgoing, String> {
+/// The protection of outgoing connections, whose certificates may change only as those of listeners may. Stored settings
+/// that differ from those in use have passed that check.
+fn outgoing(
+    parts: &Parts,
+    config: &BrokerConfig,
+    texts: &Texts,
+    is_validation: bool,
+) -> Result<Outgoing, String> {
     let (current, listeners) = (parts.node.outgoing.load(), &config.listeners);
     let targets = [
         (&current.brokers, Some(&listeners.inter_broker)),
@@ -140,12 +190,20 @@ fn outgoing(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> Result<Outgo
             continue;
         };
         let checked = tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))
-            .and_then(|it| tls.check_replacement(&it, parts.node.clock.wall()));
-        checked.map_err(|error| format!("listener {listener}: {error}"))?;
+            .and_then(|it| match is_validation || tls.has_settings(&it) {
+                true => tls.check_replacement(&it, parts.node.clock.wall()),
+                false => Ok(true),
+            });
+        checked.map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
     }
     Outgoing::of_node(config, texts).map_err(|error| error.to_string())
 }
 
 fn resolved(parts: &Parts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {
     layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
+}
+
+/// The text of an error with that of the system, such as why a file cannot be read.
+pub(super) fn with_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

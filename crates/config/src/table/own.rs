@@ -30,9 +30,9 @@ pub(super) const KEYS: &[Key] = &[
     password("ottla.http.ssl.key.password").null()
         .doc("Password of the private key in it."),
     string("ottla.ssl.crl.location").null().per_broker()
-        .doc("File with certificate revocation lists, in PEM or DER. A peer's certificate and its intermediate CAs each need a current CRL that does not list them."),
+        .doc("File with certificate revocation lists, in PEM or DER. A certificate that no current CRL covers is rejected."),
     boolean("ottla.ssl.crl.fetch.enable").or("false")
-        .doc("Check certificates against the CRLs at their distribution points. `-Dcom.sun.net.ssl.checkRevocation=true` in `KAFKA_OPTS` sets it."),
+        .doc("Check certificates against the CRLs at their distribution points; Java's `checkRevocation` in `KAFKA_OPTS` sets it."),
     string("ottla.metrics.rules").or("")
         .doc("File with rules of the Prometheus JMX exporter for the names of metrics at /metrics; if empty, Strimzi's names are used."),
     string("ottla.otlp.endpoint").or("").check(Check::OtlpEndpoint)

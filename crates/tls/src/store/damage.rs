@@ -196,6 +196,29 @@ fn encryption() {
     });
 }
 
+/// Go leaves the NULL out of the identifier of the PBKDF2 function, and other programs have long salts.
+#[test]
+fn pbes2_parameters_may_vary() {
+    use openssl::symm::{Cipher, encrypt};
+    let (plain, salt, iv, mut key) = (broker().0, [7; 64], [9; 16], [0; 32]);
+    let digest = openssl::hash::MessageDigest::sha256();
+    openssl::pkcs5::pbkdf2_hmac(PASSWORD.as_bytes(), &salt, 2, digest, &mut key).unwrap();
+    let data =
+        encode(OCTET_STRING, &[&encrypt(Cipher::aes_256_cbc(), &key, Some(&iv), &plain).unwrap()]);
+    let algorithm =
+        |oid: &[&[u8]], parameters: &[u8]| encode(SEQUENCE, &[&encode(OID, oid), parameters]);
+    let rsadsi: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d];
+    let function = algorithm(&[rsadsi, &[2, 9]], &[]);
+    let derivation =
+        encode(SEQUENCE, &[&encode(OCTET_STRING, &[&salt]), &encode(INTEGER, &[&[2]]), &function]);
+    let cipher =
+        algorithm(&[&[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1, 42]], &encode(OCTET_STRING, &[&iv]));
+    let parameters = encode(SEQUENCE, &[&algorithm(&[rsadsi, &[1, 5, 12]], &derivation), &cipher]);
+    let info = encode(SEQUENCE, &[&algorithm(&[rsadsi, &[1, 5, 13]], &parameters), &data]);
+    pbe::decrypt_key(&info, PASSWORD).unwrap();
+    with_random("pbes2", 300, |random| drop(pbe::decrypt_key(&damaged(&info, random), PASSWORD)));
+}
+
 #[test]
 fn pem() {
     let text = include_str!("../../tests/stores/server.pem");

@@ -116,7 +116,14 @@ impl Shown<'_> {
             && 0 <= days
             && let Err(error) = settings.check_own_certificate(now)
         {
-            let advice = "Other nodes have the same trust store and refuse this one: add its authority to ssl.truststore.location.";
+            let advice = match error.to_string().contains("UnknownIssuer") {
+                true => {
+                    "Other nodes have the same trust store and refuse this one: add its authority to ssl.truststore.location."
+                }
+                false => {
+                    "Other nodes reject this certificate for the same reason; see docs/certificates.md."
+                }
+            };
             report.advise(
                 CHECK,
                 Verdict::Failed,

@@ -87,7 +87,7 @@ impl Service {
         match self {
             Self::Tls => (
                 "speaks TLS".to_owned(),
-                "Pass a file with security.protocol=SSL or SASL_SSL and the trust store as --command-config, or in OTTLA_CLIENT_CONFIG.",
+                "Pass a file with security.protocol=SSL or SASL_SSL and the trust store as --command-config, or in OTTLA_CLIENT_CONFIG. If you have, one side rejects the other's certificate.",
             ),
             Self::Http => (
                 "is an HTTP server, not a Kafka broker".to_owned(),

@@ -99,6 +99,7 @@ impl Plan {
             let own = format!("{}{}", node.own.key.expose(), node.own.certificate);
             files.extend([
                 secret(name("server.properties"), self.server_properties(node)),
+                secret(name("controller-client.properties"), self.controller_client()),
                 secret(name("node.pem"), own),
                 secret(name(FIRST_USERS), self.first_users()),
                 public(name("ca.pem"), ca),
@@ -144,6 +145,16 @@ impl Plan {
             format!("SCRAM-SHA-512=[name={},password={}]\n", user.name, user.password.expose())
         };
         self.users.iter().map(line).collect()
+    }
+
+    /// For `--bootstrap-controller`: the controller listeners know only the nodes' user.
+    fn controller_client(&self) -> String {
+        format!(
+            "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
+             sasl.jaas.config={PLAIN} username=\"{NODE_USER}\" password=\"{}\";\n{}",
+            self.node_password.expose(),
+            self.inline_trust()
+        )
     }
 
     fn server_properties(&self, node: &Node) -> String {

@@ -4,7 +4,7 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Kind, Node, NodeOptions, answers_api_versions, free_port, wait_until};
+use ottla_testkit::{Folder, Kind, Node, NodeOptions, answers_api_versions, free_port, wait_until};
 
 use super::certificates::{is_served, store};
 use super::*;
@@ -101,6 +101,37 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     wait_until("the listener after a restart", LIMIT, || is_advertised(&node))?;
     ensure!(alter(&mut admin(&node)?, 1, &[("listeners", &fixed)])?.is_none());
     wait_until("the listener to close", LIMIT, || TcpStream::connect(&address).is_err())
+}
+
+/// The dynamic key store has another DN than the static one, which the listener has never used.
+#[test]
+fn ottla_applies_stored_stores_at_a_start_and_validates_only_changed_listeners() -> Result<()> {
+    let folder = Folder::new("stores")?;
+    let (own, other) = (folder.path().join("own.pem"), folder.path().join("other.pem"));
+    std::fs::copy(store("server.pem"), &own)?;
+    std::fs::copy(&own, &other)?;
+    let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
+    let options = NodeOptions { listeners: vec!["USERS", "TLS"], ..options() }
+        .with(MAP, map)
+        .with("ssl.keystore.type", "PEM")
+        .with("ssl.keystore.location", &other.display().to_string());
+    let mut node = Node::start(Kind::Ottla, options)?;
+    let key_store = ("listener.name.tls.ssl.keystore.location", &*own.display().to_string());
+    ensure!(alter(&mut admin(&node)?, 1, &[key_store])?.is_none());
+    node.stop()?;
+    std::fs::copy(store("self-signed.pem"), &other)?;
+    node.restart()?;
+    ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
+
+    std::fs::remove_file(&own)?;
+    ensure!(
+        alter(&mut admin(&node)?, 1, &[key_store])?.is_some_and(|it| it.contains("No such file"))
+    );
+    ensure!(
+        alter(&mut admin(&node)?, 1, &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))])?
+            .is_none()
+    );
+    wait_until("the user to be removed", LIMIT, || user(&node, "eve").is_err())
 }
 
 #[test]

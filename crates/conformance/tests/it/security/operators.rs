@@ -26,6 +26,8 @@ fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()>
     for change in ["created StandardAcl", "deleted StandardAcl"] {
         ensure!(count_lines(&mut node, change)? == acls.len(), "{change}");
     }
+    run(&mut user(&node, "eve")?, r#"InitProducerId 4 {"transactionalId": null}"#)?;
+    ensure!(count_lines(&mut node, "User:eve is Denied operation = IdempotentWrite")? == 1);
     let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "quoted"}], "ops": [{"key": "producer_byte_rate", "value": 9}]}]}"#;
     run(&mut admin, quota)?;
     ensure!(count_lines(&mut node, "quoted")? == 1, "{}", node.tail());

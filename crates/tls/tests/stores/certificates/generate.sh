@@ -106,12 +106,19 @@ subject=/O=Ottla/CN=root issue impostor impostor "$CA"
 client reject-impostor impostor ""
 subject=/O=Ottla/CN=root root same-name
 client accept-second-ca-of-a-name same-name ""
+subject=/O=Ottla/CN=root client accept-version1-namesake root ""
+subject=/O=Ottla/CN=root client reject-forged-namesake impostor ""
+subject=/O=Ottla/CN=root options=$LONG_AGO client reject-expired-namesake root ""
+subject=/O=Ottla/CN=rsa key=RSA options="-md sha1" client strict-sha1-namesake rsa ""
 options=$LONG_AGO root expired-root
 client accept-expired-root expired-root
 root version1-root ""
 client accept-version1-root version1-root
 issue trusted-issuing foreign "$CA"
 cat trusted-issuing.crt >> "$out/trust.pem"
+issue also-trusted root "$CA"
+cat also-trusted.crt >> "$out/trust.pem"
+client accept-two-anchors also-trusted
 client accept-trusted-intermediate trusted-issuing
 options=$LONG_AGO client accept-pinned foreign
 cat accept-pinned.crt >> "$out/trust.pem"
@@ -136,7 +143,8 @@ crl root root "" accept-p384
 crl revokes root "" crl-client accept-version1
 openssl crl -in "$out/crl-revokes.pem" -outform DER -out "$out/crl-revokes.der"
 crl issuing issuing ""
-crl revokes-issuing root "" issuing
+crl revokes-issuing root "" issuing also-trusted
+crl also-trusted also-trusted ""
 crl revokes-pinned foreign "" accept-pinned
 crl impostor impostor ""
 options="-crl_lastupdate 20200101000000Z -crl_nextupdate 20200201000000Z" crl expired root ""
