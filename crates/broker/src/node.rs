@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Layers, Listener, Loaded, Lookup, NoLookup};
+use ottla_config::{Layers, Loaded, Lookup, NoLookup};
 use ottla_controller::lifecycle::Lifecycle;
 use ottla_controller::publisher::{Publisher, PublisherThread};
 use ottla_controller::quorum::{MetadataDiskError, QuorumThread};
@@ -30,7 +30,7 @@ mod metadata;
 mod protection;
 mod reconfigure;
 
-use dynamic_listeners::OpenListeners;
+use dynamic_listeners::StaticListeners;
 use protection::Protection;
 
 pub(crate) use certificates::Certificates;
@@ -227,10 +227,7 @@ impl Node {
             certificates,
         })?;
         // Read before the publisher starts, which applies dynamic configs.
-        let open = (
-            parts.node.config.load().listeners.advertised.clone(),
-            dynamic_listeners::configured(&parts),
-        );
+        let open = StaticListeners::of(&parts);
         let theirs = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply(&theirs, last, image);
         let applying = publisher.start(parts.node.clone(), apply)?;
@@ -259,11 +256,11 @@ impl Node {
         })
     }
 
-    /// Registers with the controller and serves `bound`, which are the static listeners: those to advertise, and all.
+    /// Registers with the controller and serves `bound`, which are the static listeners.
     fn serve(
         parts: &Arc<Parts>,
         bound: Vec<BoundListener>,
-        (advertised, open): (Vec<Listener>, OpenListeners),
+        StaticListeners { advertised, open }: StaticListeners,
     ) -> (Server, Option<Lifecycle>, Vec<JoinHandle<()>>) {
         let advertised = listeners::with_real_ports(&advertised, &listeners::addresses(&bound));
         let advertised = watch::Sender::new(advertised);

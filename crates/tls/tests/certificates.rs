@@ -1,4 +1,4 @@
-//! Which certificates are accepted, and which CRLs count. `stores/certificates/generate.sh` has written them; the conformance
+//! Which certificates are accepted, and which CRLs count. `stores/certificates/README.md` says how they were made; the conformance
 //! tests show the same ones to Kafka.
 
 #![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]

@@ -36,8 +36,24 @@ pub(super) fn check_addresses(parts: &Parts, changed: &BrokerConfig) -> Result<(
 /// Listeners, each with the certificates that its acceptor holds.
 pub(super) type OpenListeners = Vec<(Listener, Option<Arc<ServerTls>>)>;
 
+/// The listeners that a node is started with.
+pub(super) struct StaticListeners {
+    pub(super) advertised: Vec<Listener>,
+    pub(super) open: OpenListeners,
+}
+
+impl StaticListeners {
+    /// Must be called before dynamic configs are applied.
+    pub(super) fn of(parts: &Parts) -> Self {
+        Self {
+            advertised: parts.node.config.load().listeners.advertised.clone(),
+            open: configured(parts),
+        }
+    }
+}
+
 /// The configured listeners with their current certificates.
-pub(super) fn configured(parts: &Parts) -> OpenListeners {
+fn configured(parts: &Parts) -> OpenListeners {
     let (config, certificates) = (parts.node.config.load(), parts.certificates.load());
     config
         .listeners
