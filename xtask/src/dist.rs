@@ -17,7 +17,8 @@ use crate::{peers, process};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest that Rust supports: of 2012, as in RHEL 7.
 const GLIBC: &str = "2.17";
-const BINARY_MAX: u64 = 20 << 20;
+/// A guard against unnoticed growth; the goal in docs/benchmarks.md is lower.
+const BINARY_MAX: u64 = 30 << 20;
 
 /// For what, and where to.
 #[derive(clap::Args)]

@@ -93,6 +93,7 @@ impl Service for Dispatcher {
             if !is_early {
                 until_listener_may_open(&self.parts, &listener, ready).await;
             }
+            self.parts.opened_listeners.lock().insert(listener);
         })
     }
 

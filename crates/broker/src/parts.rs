@@ -74,6 +74,8 @@ pub(crate) struct Parts {
     /// Listeners whose dynamic security configs could not be applied. Locked while such settings are read and applied, so
     /// that older ones never replace newer ones.
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
+    /// Listeners that have accepted connections since the start.
+    pub(crate) opened_listeners: Mutex<BTreeSet<String>>,
     /// Set when the node stops: fetches that wait for data are answered with what there is.
     pub(crate) stopping: AtomicBool,
     /// Notified then.

@@ -77,17 +77,23 @@ impl Layers {
         let broker = usable(broker, Target::Broker, &mut left_out);
         let (none, unlisted) =
             (Texts::new(), dynamic_listeners::without_additions(&self.fixed, &broker));
-        let mut choices =
-            vec![(&cluster, &broker), (&cluster, &unlisted), (&none, &broker), (&cluster, &none)];
+        let mut only_listeners = unlisted.clone();
+        only_listeners.retain(|name, _| is_listener_config(name));
+        let mut choices = vec![
+            (&cluster, &broker),
+            (&cluster, &unlisted),
+            (&none, &broker),
+            (&cluster, &only_listeners),
+        ];
         choices.dedup();
         let mut valid = choices.into_iter().map(|(cluster, broker)| self.combined(cluster, broker));
         let valid =
             valid.find(|layers| layers.checked().map_err(|errors| left_out.extend(errors)).is_ok());
-        let mut layers = valid.unwrap_or_else(|| self.combined(&none, &none));
-        if layers.broker.get("listeners") != broker.get("listeners") {
+        let mut layers = valid.unwrap_or_else(|| self.combined(&none, &only_listeners));
+        if dynamic_listeners::KEYS.iter().any(|key| layers.broker.get(*key) != broker.get(*key)) {
             left_out.push(ConfigError::rule(
-                "the dynamic config listeners does not fit this node's file, so the listeners that it adds, removes or replaces stay closed: set \
-                 it again, or delete it"
+                "a dynamic config does not fit this node's file, so the listeners that `listeners` and \
+                 `listener.security.protocol.map` add, remove or replace stay closed: set them again, or delete them"
             ));
         }
         let first_lost = |stored: &Texts, kept: &Texts| {
@@ -526,6 +532,12 @@ mod tests {
                 "{old} {protocol}"
             );
             assert!(left_out.last().unwrap().to_string().contains("does not fit this node's file"));
+        }
+        let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
+        for stored in [format!("{map}:SSL"), format!("listeners={own};{invalid}")] {
+            let (layers, _) =
+                Layers::new(fixed.clone()).with_dynamic(&Texts::new(), &texts(&stored));
+            assert!(!layers.texts()["listeners"].contains("OLD"), "{stored}");
         }
     }
 

@@ -19,11 +19,13 @@ pub fn is_listener_config(name: &str) -> bool {
 pub(crate) fn without_additions(fixed: &Texts, dynamic: &Texts) -> Texts {
     let mut rest = dynamic.clone();
     rest.retain(|name, _| !is_listener_config(name));
-    let (Some(stored), Some(listed), Ok(config)) =
-        (dynamic.get("listeners"), fixed.get("listeners"), BrokerConfig::read(fixed))
-    else {
+    if rest.len() == dynamic.len() {
+        return rest;
+    }
+    let (Some(listed), Ok(config)) = (fixed.get("listeners"), BrokerConfig::read(fixed)) else {
         return rest;
     };
+    let stored = dynamic.get("listeners").unwrap_or(listed);
     let name_of =
         |entry: &String| endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default();
     let (stored, own) = (split_list(stored), config.listeners);

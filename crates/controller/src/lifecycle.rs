@@ -172,7 +172,10 @@ impl Driver {
                     if *self.node.registration.phase.borrow() == Phase::Stopped {
                         return;
                     }
-                    self.amend_registration(&mut epoch).await;
+                    // An amendment clears the cordoned directories, which the next heartbeat reports.
+                    if self.amend_registration(&mut epoch).await {
+                        continue;
+                    }
                     let interval = self.pause(stopping);
                     match self.select(interval).await {
                         Event::Beat | Event::Stop => {}
@@ -198,18 +201,23 @@ impl Driver {
         }
     }
 
-    /// Registers again, which keeps the epoch, if log directories are missing or listeners have changed.
-    async fn amend_registration(&mut self, epoch: &mut i64) {
+    /// Registers again, which keeps the epoch, if log directories are missing or listeners have changed. Returns whether
+    /// the listeners were amended.
+    async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
         let listeners = self.start.listeners.borrow_and_update().clone();
         if !self.lacks_directories() && listeners == self.listeners {
-            return;
+            return false;
         }
         let registered = std::mem::replace(&mut self.listeners, listeners);
         match self.try_to_register().await {
-            Ok(newest) => *epoch = newest,
+            Ok(newest) => {
+                *epoch = newest;
+                registered != self.listeners
+            }
             Err(error) => {
                 self.listeners = registered;
                 tracing::warn!(%error, "log directories or listeners were not registered, trying again");
+                false
             }
         }
     }
@@ -350,6 +358,17 @@ impl Driver {
         }
     }
 
+    /// An amendment keeps the registered ones: the controller moves leaders only when a heartbeat reports one as failed.
+    fn directories_to_register(&self) -> Vec<DirectoryId> {
+        let (node, image) = (&self.node, self.node.image.load());
+        let own =
+            image.broker(node.id()).filter(|own| own.incarnation == node.identity.incarnation);
+        match own.filter(|own| !own.directories.is_empty()) {
+            Some(own) => own.directories.clone(),
+            None => self.start.replicas.directories.online_directories(),
+        }
+    }
+
     fn registration(&self) -> BrokerRegistrationRequest {
         let node = &self.node;
         let listeners = self.listeners.iter().map(|listener| Listener {
@@ -373,14 +392,7 @@ impl Driver {
                 })
                 .collect(),
             rack: node.config.load().rack.as_deref().map(Str::from),
-            log_dirs: self
-                .start
-                .replicas
-                .directories
-                .online_directories()
-                .into_iter()
-                .map(|id| id.0)
-                .collect(),
+            log_dirs: self.directories_to_register().into_iter().map(|id| id.0).collect(),
             previous_broker_epoch: BrokerEpoch::option_to_wire(self.start.previous_epoch),
             ..Default::default()
         }

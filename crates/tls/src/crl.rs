@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use openssl::pkey::{PKey, Public};
 use openssl::x509::{CrlStatus, X509, X509Crl, X509Ref};
@@ -15,7 +16,7 @@ use crate::trust::is_same_name;
 use crate::{ber, name, pem};
 
 /// How far the CA's clock may be from ours, as in Java.
-const CLOCK_SKEW_MS: i64 = 15 * 60 * 1000;
+const CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
 
 /// A certificate revocation list. Its signature is verified when it is used.
 #[derive(Clone)]
@@ -64,14 +65,18 @@ impl Crl {
     }
 
     /// Whether a cache must keep this list beside newly fetched ones: it has been verified, is still valid, and none of them is
-    /// a complete list of the same CA that is at least as new. Otherwise a stale mirror could undo a revocation.
+    /// a list of the same CA and scope that is at least as new. Otherwise a stale mirror could undo a revocation.
     pub fn outlasts(&self, fetched: &[Self], now: WallTime) -> bool {
-        let Some((key, _)) = self.verified.get() else { return false };
+        let Some((key, scope)) = self.verified.get() else { return false };
         let replaces = |new: &Self| {
             is_same_name(new.list.issuer_name(), self.list.issuer_name())
                 && self.list.last_update() <= new.list.last_update()
                 && new.is_signed_with(key.clone())
-                && new.verified.get().is_some_and(|(_, scope)| scope.is_some())
+                && new.has_begun(now)
+                && new
+                    .verified
+                    .get()
+                    .is_some_and(|(_, new)| new == scope || *new == Some(Scope::default()))
         };
         self.next_update().is_some_and(|it| now < it) && !fetched.iter().any(replaces)
     }
@@ -90,6 +95,10 @@ impl Crl {
     pub(crate) fn lists(&self, certificate: &X509) -> bool {
         self.names_issuer_of(certificate)
             && matches!(self.list.get_by_cert(certificate), CrlStatus::Revoked(_))
+    }
+
+    fn has_begun(&self, now: WallTime) -> bool {
+        wall_time(self.list.last_update()).is_some_and(|it| it <= now.plus(CLOCK_SKEW))
     }
 
     pub(crate) fn names_issuer_of(&self, certificate: &X509Ref) -> bool {
@@ -114,14 +123,13 @@ impl Crl {
     /// Fails with the reason why a missing entry does not prove that the certificate is good. The list must have passed
     /// [`Self::is_signed_by`].
     pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
-        let is_after_now = |time: WallTime, skew| now.as_millis() < time.as_millis() + skew;
-        if wall_time(self.list.last_update()).is_none_or(|it| is_after_now(it, -CLOCK_SKEW_MS)) {
+        if !self.has_begun(now) {
             return Err(format!("its CRL is not valid before {}", self.list.last_update()));
         }
         let Some(next_update) = self.list.next_update() else {
             return Err("its CRL has no nextUpdate".to_owned());
         };
-        if !self.next_update().is_some_and(|it| is_after_now(it, CLOCK_SKEW_MS)) {
+        if !self.next_update().is_some_and(|it| now < it.plus(CLOCK_SKEW)) {
             return Err(format!("its CRL expired on {next_update}"));
         }
         match self.verified.get() {
@@ -145,7 +153,7 @@ impl fmt::Debug for Crl {
 }
 
 /// The certificates for which a list is complete (RFC 5280, section 5.2.5).
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct Scope {
     /// If set, only those that name one of these distribution points.
     urls: Option<Vec<Vec<u8>>>,

@@ -39,9 +39,13 @@ pub(crate) struct Revocation {
 }
 
 impl Revocation {
+    pub(crate) fn is_on(&self) -> bool {
+        self.file.is_some() || self.fetcher.is_some()
+    }
+
     /// Checks each certificate of a validated path but the anchor, which is last.
     pub(crate) fn check_path(&self, path: &[X509], now: UnixTime) -> Result<(), CertificateError> {
-        if self.file.is_none() && self.fetcher.is_none() {
+        if !self.is_on() {
             return Ok(());
         }
         let millis = i64::try_from(now.as_secs()).unwrap_or(i64::MAX).saturating_mul(1000);
@@ -50,10 +54,19 @@ impl Revocation {
         links.try_for_each(|(own, issuer)| self.check(own, issuer, WallTime::from_millis(millis)))
     }
 
-    /// Checks a certificate that is itself in the trust store. Its issuer may be unknown, so it needs no CRL; but one that lists
-    /// it counts.
-    pub(crate) fn check_trusted(&self, own: &X509) -> Result<(), CertificateError> {
-        let is_listed = self.sources(own).flatten().any(|all| all.iter().any(|crl| crl.lists(own)));
+    /// Checks a certificate that is itself in the trust store. It needs no CRL, but one that lists it counts; if its issuer is
+    /// not known, even one whose signature cannot be verified.
+    pub(crate) fn check_trusted(
+        &self,
+        own: &X509,
+        issuer: Option<&X509>,
+    ) -> Result<(), CertificateError> {
+        let revokes = |crl: &Crl| {
+            crl.names_issuer_of(own)
+                && issuer.is_none_or(|it| crl.is_signed_by(it))
+                && crl.lists(own)
+        };
+        let is_listed = self.sources(own).flatten().any(|all| all.iter().any(revokes));
         if is_listed { Err(revoked(own)) } else { Ok(()) }
     }
 

@@ -84,18 +84,35 @@ impl Trust {
         }
         // As in Java, a trusted certificate needs no issuer and does not expire.
         if self.certificates().any(|trusted| *trusted == own) {
-            self.revocation.check_trusted(&own)?;
+            self.check_not_revoked(&own)?;
             return Ok(own);
         }
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let (path, trusted) = self.build_path(&own, &intermediates, now)?;
         check_usage(&own, role).map_err(|reason| rejected(&own, reason))?;
-        // An intermediate CA in the trust store can be revoked by its issuer.
         if !is_self_issued(trusted) {
-            self.revocation.check_trusted(trusted)?;
+            self.check_not_revoked(trusted)?;
         }
         self.revocation.check_path(&path, now)?;
         Ok(own)
+    }
+
+    /// Checks that no CRL lists a certificate of the trust store, or one of its issuers there up to the root.
+    fn check_not_revoked(&self, trusted: &X509) -> Result<(), CertificateError> {
+        if !self.revocation.is_on() {
+            return Ok(());
+        }
+        let mut own = trusted;
+        for _ in 0..CHAIN_MAX {
+            let issuer = self.certificates().find(|it| {
+                is_same_name(it.subject_name(), own.issuer_name())
+                    && it.public_key().is_ok_and(|key| own.verify(&key).unwrap_or(false))
+            });
+            self.revocation.check_trusted(own, issuer)?;
+            let Some(issuer) = issuer.filter(|it| !is_self_issued(it)) else { break };
+            own = issuer;
+        }
+        Ok(())
     }
 
     /// The shortest validated path from `own` to an anchor, and that anchor's certificate in the trust store. Each anchor is

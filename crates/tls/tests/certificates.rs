@@ -140,6 +140,13 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
         ),
         ("accept-two-anchors", "also-trusted.pem", ""),
         ("accept-two-anchors", "also-trusted.pem revokes-issuing.pem", "it is revoked"),
+        ("accept-two-anchors", "also-trusted.pem impostor.pem", ""),
+        ("accept-three-anchors", "third.pem", ""),
+        (
+            "accept-three-anchors",
+            "third.pem revokes-issuing.pem",
+            "CN=also-trusted,O=Ottla\": it is revoked",
+        ),
         ("accept-version1-namesake", "issuing.pem", "there is no CRL of its issuer"),
         ("accept-pinned", "root.pem", ""),
         ("accept-pinned", "revokes-pinned.pem", "it is revoked"),
@@ -244,6 +251,8 @@ fn a_verified_crl_is_replaced_only_by_a_usable_one_that_is_not_older() {
         ("impostor.pem", true),
         ("issuing.pem", true),
         ("some-reasons.pem", true),
+        ("only-cas.pem", true),
+        ("other-partition.pem", true),
     ] {
         assert_eq!(crls.first().unwrap().outlasts(&parse(name), NOW), is_kept, "{name}");
     }

@@ -23,7 +23,7 @@ pub(super) fn complete_acl_loading(parts: &Arc<Parts>) -> Option<JoinHandle<()>>
 }
 
 /// A record that this process has caused comes after all that were committed before its start.
-fn has_caught_up(parts: &Parts) -> bool {
+pub(super) fn has_caught_up(parts: &Parts) -> bool {
     let (node, status) = (&parts.node, parts.quorum.status());
     let (image, process) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };

@@ -11,6 +11,7 @@ use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
 use tokio::task::JoinHandle;
 
+use super::catch_up::has_caught_up;
 use super::reconfigure::{apply_security, with_cause};
 use crate::parts::Parts;
 
@@ -77,10 +78,17 @@ pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTre
         new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
         let renewed = settings.and_then(|settings| match old.get(listener) {
             Some(tls) if tls.has_settings(&settings) => tls.reload(now),
-            // They were validated against the stores of that time, which need not be the static ones that a start has.
             Some(tls) => {
                 warn_of_ignored_suites(listener, &settings);
-                tls.reset(settings).map(|()| true)
+                // Stored settings were validated against the stores of their time, which need not be the static ones.
+                if !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener) {
+                    return tls.reset(settings).map(|()| true);
+                }
+                // A change that was sent to a controller has not been validated.
+                if listener == config.listeners.inter_broker {
+                    settings.check_own_certificate(now)?;
+                }
+                tls.replace(settings, now)
             }
             None => {
                 load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())

@@ -21,7 +21,7 @@ use ottla_quorum::{
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::task::JoinHandle;
 
-use super::{StartError, affects_listeners, apply_security, changed_keys, limit_connections};
+use super::{StartError, apply_security, limit_connections};
 use crate::config_rules::NodeRules;
 use crate::parts::Parts;
 use crate::storage::{self, StorageError};
@@ -269,10 +269,6 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
     let node = &parts.node;
     let [broker, every_broker] = image.broker_config_layers(node.id());
     let (layers, left_out) = node.layers.load().with_dynamic(&every_broker, &broker);
-    // Stores are read only if there is a reason, because that holds up the metadata.
-    let affects_security = !left_out.is_empty()
-        || !parts.outdated_listeners.lock().is_empty()
-        || changed_keys(&node.layers.load(), &layers).any(affects_listeners);
     for error in left_out {
         tracing::warn!(%error, "a stored config is left out");
     }
@@ -284,9 +280,8 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
                 controller.set_rules(Box::new(NodeRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
-            if affects_security {
-                apply_security(parts);
-            }
+            // Also without a change: setting the same path again reloads the file.
+            apply_security(parts);
             if before.network != node.config.load().network {
                 limit_connections(parts);
             }

@@ -14,6 +14,7 @@ use ottla_links::{Outgoing, tls_settings};
 use ottla_net::run_blocking;
 use ottla_tls::{ServerTls, TlsError};
 
+use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
 use crate::parts::Parts;
 
@@ -126,7 +127,7 @@ pub(crate) fn apply_security(parts: &Parts) {
 fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
     let (config, texts) = resolved(parts, &parts.node.layers.load())?;
     let mut outdated = certificates::apply(parts, &config, &texts);
-    match outgoing(parts, &config, &texts, false) {
+    match outgoing(parts, &config, &texts, has_caught_up(parts)) {
         Ok(outgoing) => parts.node.outgoing.store(Arc::new(outgoing)),
         Err(error) => {
             tracing::error!(error, "connections to other nodes keep their old settings");
@@ -171,13 +172,13 @@ fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
     is_outdated
 }
 
-/// The protection of outgoing connections, whose certificates may change only as those of listeners may. Stored settings
-/// that differ from those in use have passed that check.
+/// The protection of outgoing connections, whose certificates may change only as those of listeners may. Until the
+/// node `is_running`, stored settings replace the static ones without that check.
 fn outgoing(
     parts: &Parts,
     config: &BrokerConfig,
     texts: &Texts,
-    is_validation: bool,
+    is_running: bool,
 ) -> Result<Outgoing, String> {
     let (current, listeners) = (parts.node.outgoing.load(), &config.listeners);
     let targets = [
@@ -190,7 +191,7 @@ fn outgoing(
             continue;
         };
         let checked = tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))
-            .and_then(|it| match is_validation || tls.has_settings(&it) {
+            .and_then(|it| match is_running || tls.has_settings(&it) {
                 true => tls.check_replacement(&it, parts.node.clock.wall()),
                 false => Ok(true),
             });

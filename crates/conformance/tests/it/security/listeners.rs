@@ -115,20 +115,28 @@ fn ottla_applies_stored_stores_at_a_start_and_validates_only_changed_listeners()
         .with(MAP, map)
         .with("ssl.keystore.type", "PEM")
         .with("ssl.keystore.location", &other.display().to_string());
-    let mut node = Node::start(Kind::Ottla, options)?;
+    let first = Node::start(Kind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
     let key_store = ("listener.name.tls.ssl.keystore.location", &*own.display().to_string());
-    ensure!(alter(&mut admin(&node)?, 1, &[key_store])?.is_none());
+    ensure!(alter(&mut admin(&node)?, 2, &[key_store])?.is_none());
     node.stop()?;
     std::fs::copy(store("self-signed.pem"), &other)?;
     node.restart()?;
     ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
 
+    // The controller cannot validate this for another node, and a running listener must not take it.
+    let expired = (key_store.0, &*store("expired.pem").display().to_string());
+    ensure!(alter(&mut client(&first, first.controller(), None)?, 2, &[expired])?.is_none());
+    wait_until("the error", LIMIT, || node.tail().contains("the old certificates stay in use"))?;
+    ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
+    ensure!(alter(&mut admin(&node)?, 2, &[key_store])?.is_none());
+
     std::fs::remove_file(&own)?;
     ensure!(
-        alter(&mut admin(&node)?, 1, &[key_store])?.is_some_and(|it| it.contains("No such file"))
+        alter(&mut admin(&node)?, 2, &[key_store])?.is_some_and(|it| it.contains("No such file"))
     );
     ensure!(
-        alter(&mut admin(&node)?, 1, &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))])?
+        alter(&mut admin(&node)?, 2, &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))])?
             .is_none()
     );
     wait_until("the user to be removed", LIMIT, || user(&node, "eve").is_err())
