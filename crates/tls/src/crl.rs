@@ -129,7 +129,7 @@ impl Crl {
         let Some(next_update) = self.list.next_update() else {
             return Err("its CRL has no nextUpdate".to_owned());
         };
-        if !self.next_update().is_some_and(|it| now < it.plus(CLOCK_SKEW)) {
+        if self.next_update().is_none_or(|it| it.plus(CLOCK_SKEW) <= now) {
             return Err(format!("its CRL expired on {next_update}"));
         }
         match self.verified.get() {

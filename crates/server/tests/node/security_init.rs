@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ struct Started {
     folder: Folder,
     process: Process,
     address: String,
+    controller: String,
     http: String,
 }
 
@@ -51,7 +53,7 @@ impl Started {
         wait_until("it to be ready", LIMIT, || process.output().contains(" ready"))
             .with_context(|| process.output())?;
         let (address, http) = (format!("localhost:{port}"), format!("localhost:{http}"));
-        Ok(Self { folder, process, address, http })
+        Ok(Self { folder, process, address, controller: format!("localhost:{controller}"), http })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -94,7 +96,7 @@ fn secrets_are_for_their_owner_and_nothing_is_overwritten() -> Result<()> {
     ensure!(said.contains("  ottla server") && said.contains("b.example:9092"), "{said}");
     let mut found = Vec::new();
     files(Path::new(&directory), &mut found)?;
-    ensure!(found.len() == 2 + 2 * 4 + 7, "{found:?}");
+    ensure!(found.len() == 2 + 2 * 5 + 7, "{found:?}");
     for (path, mode) in &found {
         let text = String::from_utf8_lossy(&fs::read(path)?).into_owned();
         let is_secret = ["PRIVATE KEY", "password"].iter().any(|word| text.contains(word));
@@ -145,6 +147,17 @@ fn a_node_starts_from_its_files_and_users_log_in() -> Result<()> {
     ensure!(admin.contains("The user is in super.users"), "{admin}");
     let doctor = node.succeeds("admin", &["doctor"], "")?;
     ensure!(doctor.ends_with("\nhealthy\n"), "{doctor}");
+    // The manual's way to correct a broker's dynamic config at a controller.
+    let settings = node.path("node-1/controller-client.properties").display().to_string();
+    let change = format!(
+        "listener.name.clients.ssl.keystore.location={}",
+        node.path("node-1/node.pem").display()
+    );
+    let at_controller = ["--bootstrap-controller", &node.controller, "--command-config", &settings];
+    let alter =
+        ["--entity-type", "brokers", "--entity-name", "1", "--alter", "--add-config", &change];
+    let ran = run_bounded(command(&at_controller).arg0("kafka-configs.sh").args(alter), "", LIMIT)?;
+    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
     // Ada may not ask.
     check_failure("ada asks", &node.run("ada", &explain, "")?, 5, &[])?;
 
