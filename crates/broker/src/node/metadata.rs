@@ -280,7 +280,6 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
                 controller.set_rules(Box::new(NodeRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
-            // Also without a change: setting the same path again reloads the file.
             apply_security(parts);
             if before.network != node.config.load().network {
                 limit_connections(parts);
