@@ -192,14 +192,18 @@ pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> 
     if follows {
         parts.telemetry.elected(last.elections(), image.elections());
     }
+    let previous = node.image.load();
+    // As in Kafka, setting an unchanged value reloads files and resolves references again (KAFKA-14136).
+    let has_own_configs = [node.id().to_string(), String::new()].into_iter().any(|name| {
+        image.is_config_written_since(&previous, &ConfigResource::new(ConfigKind::Broker, name))
+    });
     // Before the bootstrap records there is nothing to follow, and partitions on disk are not stray.
-    if !delta.is_empty() && image.metadata_version().is_some() {
+    if (has_own_configs || !delta.is_empty()) && image.metadata_version().is_some() {
         // Configs and ACLs also follow the images that partitions skip, so they must see what was removed since those.
-        let previous = node.image.load();
         let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
         let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
         let settings = since_previous.as_ref().unwrap_or(&delta);
-        apply_configs(parts, settings, image);
+        apply_configs(parts, settings, image, has_own_configs);
         parts.authorization.apply(settings);
         if follows && node.is_broker() {
             parts.replicas.apply(&delta, image);
@@ -248,21 +252,16 @@ pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
 
 const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Applies changed configs and quotas.
-fn apply_configs(parts: &Parts, delta: &ImageDelta, image: &ClusterImage) {
+/// Applies changed configs and quotas. `has_own_configs`: those of this node, or the cluster's defaults, were written.
+fn apply_configs(parts: &Parts, delta: &ImageDelta, image: &ClusterImage, has_own_configs: bool) {
     if !delta.quotas.is_empty() {
         parts.quotas.apply(image);
         limit_connections(parts);
     }
-    let own = parts.node.id().to_string();
-    let is_own = |resource: &ConfigResource| {
-        resource.kind == ConfigKind::Broker && (resource.name.is_empty() || resource.name == own)
-    };
-    let all = delta.configs.iter().any(is_own);
-    if all {
+    if has_own_configs {
         apply_own_configs(parts, image);
     }
-    parts.replicas.apply_configs(delta, image, all);
+    parts.replicas.apply_configs(delta, image, has_own_configs);
 }
 
 fn apply_own_configs(parts: &Parts, image: &ClusterImage) {

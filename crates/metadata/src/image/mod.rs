@@ -206,6 +206,13 @@ impl ClusterImage {
         self.configs.get(resource)
     }
 
+    /// Whether a config record for this resource was applied after `earlier`, even one that repeats the stored value. It may also
+    /// be true if one of the images was loaded from a snapshot.
+    pub fn is_config_written_since(&self, earlier: &Self, resource: &ConfigResource) -> bool {
+        // A write copies the map, because `earlier` shares it.
+        self.config(resource).map(Arc::as_ptr) != earlier.config(resource).map(Arc::as_ptr)
+    }
+
     /// Client quotas of all entities that have any.
     pub fn quotas(&self) -> &OrdMap<QuotaEntity, Arc<BTreeMap<String, f64>>> {
         &self.quotas

@@ -69,16 +69,36 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
     wait_until("PLAIN to be disabled", LIMIT, || user(&node, "ada").is_err())
 }
 
+#[test]
+fn ottla_resolves_references_again_when_a_controller_gets_an_unchanged_value() -> Result<()> {
+    let folder = Folder::new("secrets")?;
+    let secrets = folder.path().join("secrets");
+    std::fs::write(&secrets, format!("eve={PASSWORD}"))?;
+    let first = Node::start(Kind::Ottla, with_file_provider(options()))?;
+    let options = with_file_provider(options()).with("node.id", "2");
+    let node = Node::start_broker(Kind::Ottla, &first, options)?;
+    let only_eve = format!("{PLAIN} user_eve=\"${{file:{}:eve}}\";", secrets.display());
+    let set =
+        || alter(&mut client(&first, first.controller(), None)?, 2, &[(USERS_JAAS, &only_eve)]);
+    ensure!(set()?.is_none());
+    wait_until("the change", LIMIT, || user(&node, "ada").is_err())?;
+    std::fs::write(&secrets, "eve=rotated")?;
+    ensure!(user(&node, "eve").is_ok() && set()?.is_none());
+    wait_until("the new password", LIMIT, || user(&node, "eve").is_err())
+}
+
+fn with_file_provider(options: NodeOptions) -> NodeOptions {
+    let class = "org.apache.kafka.common.config.provider.FileConfigProvider";
+    options.with("config.providers", "file").with("config.providers.file.class", class)
+}
+
 /// The static settings still have the user that the dynamic ones have removed.
 #[test]
 fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> Result<()> {
     let folder = Folder::new("secrets")?;
     let [secrets, unmounted] = ["secrets", "unmounted"].map(|name| folder.path().join(name));
     std::fs::write(&secrets, format!("ada={PASSWORD}"))?;
-    let options = options().with("config.providers", "file").with(
-        "config.providers.file.class",
-        "org.apache.kafka.common.config.provider.FileConfigProvider",
-    );
+    let options = with_file_provider(options());
     let first = Node::start(Kind::Ottla, options.clone())?;
     let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
     let only_ada = |password: &str| format!("{PLAIN} user_ada=\"{password}\";");
