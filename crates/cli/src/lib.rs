@@ -37,7 +37,7 @@ pub use args::{
 };
 pub use commands::doctor::who_listens;
 pub use exit::{Exit, Failure, with_causes};
-pub use ottla_console::SystemLookup;
+pub use ottla_console::{SystemLookup, apply_java_trust_store};
 pub use ottla_kafka_tools::{Disk, FormatOrder, OrderedVoters, Tool};
 pub use output::{Render, TableRow, Text};
 pub use run::{Local, run};

@@ -51,6 +51,7 @@ impl Security {
         let text = |name: &str| {
             properties.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
         };
+        reject_misspelt_crl_keys(properties.keys().map(String::as_str))?;
         let protocol = text("security.protocol").unwrap_or("PLAINTEXT").to_uppercase();
         let (encrypted, logs_in) = match protocol.as_str() {
             "PLAINTEXT" => (false, false),
@@ -95,6 +96,8 @@ pub fn identity_provider_with_crls(
     fetches_crls: bool,
 ) -> Result<Endpoint, LoginError> {
     let mut endpoint = Endpoint::parse(url)?;
+    let options = module.into_iter().flat_map(|module| module.options().map(|(name, _)| name));
+    reject_misspelt_crl_keys(options).map_err(|error| LoginError::Provider(error.to_string()))?;
     if endpoint.is_encrypted() {
         let option = |name: &str| match name {
             CRL_FETCH_KEY if fetches_crls => Some("true"),
@@ -117,6 +120,19 @@ pub fn certificate_hint(error: &FetchError) -> &'static str {
 }
 
 pub(crate) const CRL_FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
+const CRL_FILE_KEY: &str = "ottla.ssl.crl.location";
+
+/// Other unknown keys are ignored, as in Kafka. Ignoring one of these would leave revocation unchecked.
+fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Result<(), TlsError> {
+    // The second prefix is librdkafka's.
+    let is_for_crls = |key: &str| key.starts_with("ottla.ssl.") || key.starts_with("ssl.crl.");
+    match keys.find(|key| is_for_crls(key) && ![CRL_FILE_KEY, CRL_FETCH_KEY].contains(key)) {
+        None => Ok(()),
+        Some(key) => Err(TlsError::Setting(format!(
+            "unknown key {key}; the keys for CRLs are {CRL_FILE_KEY} and {CRL_FETCH_KEY}"
+        ))),
+    }
+}
 
 /// Reads the value of [`CRL_FETCH_KEY`].
 pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
@@ -156,7 +172,7 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
     settings.trust_store_password = secret("ssl.truststore.password");
     settings.trust_certificates = secret("ssl.truststore.certificates");
     settings.cipher_suites = list("ssl.cipher.suites");
-    settings.crl_file = text("ottla.ssl.crl.location").map(PathBuf::from);
+    settings.crl_file = text(CRL_FILE_KEY).map(PathBuf::from);
     settings.crl_fetcher = fetches_crls(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
     if let Some(kind) = text("ssl.keystore.type") {
         settings.key_store_type = kind.parse()?;
@@ -169,4 +185,18 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
         settings.protocols = protocols;
     }
     Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_crl_key_is_rejected() {
+        let read = |key: &str| Security::from_properties(&[(key.into(), "true".into())].into());
+        for key in ["ottla.ssl.crl.fetch", "ottla.ssl.clr.location", "ssl.crl.location"] {
+            assert!(read(key).is_err_and(|error| error.to_string().contains(key)), "{key}");
+        }
+        assert!(read(CRL_FETCH_KEY).is_ok() && read("ssl.other").is_ok());
+    }
 }

@@ -11,7 +11,7 @@ use crate::settings::Texts;
 /// `KafkaClient` in the JAAS file that `KAFKA_OPTS` names. Java's option `checkRevocation` there turns on the fetching of CRLs.
 ///
 /// # Errors
-/// A reference or the file cannot be resolved, or a key for CRLs is misspelt.
+/// A reference or the file cannot be resolved.
 pub fn complete_client_settings(
     mut texts: Texts,
     lookup: &dyn Lookup,
@@ -24,7 +24,6 @@ pub fn complete_client_settings(
         })
     };
     texts.iter_mut().try_for_each(|(name, text)| resolve(name, text))?;
-    texts.keys().try_for_each(|name| RevocationConfig::reject_misspelt(name))?;
     if java.checks_revocation() {
         texts.insert(RevocationConfig::FETCH_KEY.to_owned(), "true".to_owned());
     }

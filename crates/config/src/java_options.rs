@@ -2,10 +2,36 @@
 
 use std::collections::BTreeMap;
 
+use ottla_types::Secret;
+
 use crate::provider::Lookup;
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
 const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+const TRUST_STORE: &str = "javax.net.ssl.trustStore";
+const TRUST_STORE_PASSWORD: &str = "javax.net.ssl.trustStorePassword";
+
+/// How the properties begin that change authentication or TLS in a JVM.
+const SECURITY_PREFIXES: [&str; 11] = [
+    "java.security.",
+    "javax.security.",
+    "javax.net.ssl.",
+    "jdk.tls.",
+    "jdk.certpath.",
+    "https.",
+    "ocsp.",
+    "sun.security.",
+    "com.sun.security.",
+    "com.sun.net.ssl.",
+    "org.apache.kafka.sasl.",
+];
+
+/// The path and password of `-Djavax.net.ssl.trustStore` in `KAFKA_OPTS`: the trust store of every connection that has no other.
+pub fn java_trust_store(lookup: &dyn Lookup) -> Option<(String, Option<Secret>)> {
+    let java = SystemProperties::read(&lookup.env("KAFKA_OPTS")?, lookup);
+    let get = |name| java.0.get(name).map(|text| unquoted(text)).filter(|text| !text.is_empty());
+    Some((get(TRUST_STORE)?.to_owned(), get(TRUST_STORE_PASSWORD).map(Secret::from)))
+}
 
 /// The system properties that a JVM would have.
 #[derive(Default)]
@@ -39,6 +65,28 @@ impl SystemProperties {
     /// Whether Java would check certificates for revocation.
     pub(crate) fn checks_revocation(&self) -> bool {
         self.0.get(CHECK_REVOCATION).is_some_and(|it| unquoted(it).eq_ignore_ascii_case("true"))
+    }
+
+    /// The security properties that have no effect, each with the reason.
+    pub(crate) fn ignored(&self) -> impl Iterator<Item = (&str, &'static str)> {
+        let names = self.0.keys().map(String::as_str);
+        names.filter(|name| SECURITY_PREFIXES.iter().any(|it| name.starts_with(it))).filter_map(
+            |name| {
+                let reason = match name {
+                    JAAS_FILE | CHECK_REVOCATION | TRUST_STORE | TRUST_STORE_PASSWORD => {
+                        return None;
+                    }
+                    // Ottla detects the type, and always uses distribution points.
+                    "javax.net.ssl.trustStoreType" | "com.sun.security.enableCRLDP" => return None,
+                    "java.security.krb5.conf" => "set the environment variable KRB5_CONFIG instead",
+                    _ if name.starts_with("jdk.tls.") || name.starts_with("https.") => {
+                        "ssl.enabled.protocols and ssl.cipher.suites restrict TLS"
+                    }
+                    _ => "it configures a JVM, and Ottla has none",
+                };
+                Some((name, reason))
+            },
+        )
     }
 
     /// Replaces each `${name}` in the inside of a quoted JAAS value, as Java does; `None` if a property is not set, or if

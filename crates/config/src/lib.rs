@@ -62,6 +62,7 @@ pub use dynamic_listeners::is_listener_config;
 pub use env::key_of as key_of_variable;
 pub use error::ConfigError;
 pub use explain::{explain, page};
+pub use java_options::java_trust_store;
 pub use key::{Check, Convert, Fallback, Importance, Key, Kind, Scope, Status, Synonym};
 pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,

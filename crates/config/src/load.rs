@@ -207,7 +207,7 @@ impl Loading {
         loading.command_line(input);
         loading.built_in(input);
         loading.login_modules(input, lookup);
-        loading.revocation(input, lookup);
+        loading.java_options(input, lookup);
         loading.references(lookup);
         loading
     }
@@ -303,12 +303,18 @@ impl Loading {
         }
     }
 
-    /// Java's option takes precedence over the key, so that no setting turns off a check that Kafka would make.
-    fn revocation(&mut self, input: &Input, lookup: &dyn Lookup) {
-        if system_properties(input, lookup).checks_revocation() {
-            let origin = Origin::Env { variable: "KAFKA_OPTS".to_owned() };
-            self.settings.set(RevocationConfig::FETCH_KEY, "true", origin);
+    fn java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
+        let java = system_properties(input, lookup);
+        let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
+        // Java's option takes precedence over the key, so that no setting turns off a check that Kafka would make.
+        if java.checks_revocation() {
+            self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }
+        self.notices.extend(java.ignored().map(|(name, reason)| Notice::Inert {
+            name: format!("-D{name}"),
+            origin: origin(),
+            reason: reason.to_owned(),
+        }));
     }
 
     fn references(&mut self, lookup: &dyn Lookup) {

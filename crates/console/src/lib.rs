@@ -21,7 +21,7 @@ mod wait;
 mod wording;
 
 pub use controller_file::ControllerFile;
-pub use lookup::{SystemLookup, checks_revocation};
+pub use lookup::{SystemLookup, apply_java_trust_store, checks_revocation};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use offsets_file::Offsets;
 pub use outage::Outage;

@@ -21,3 +21,10 @@ impl Lookup for SystemLookup {
 pub fn checks_revocation() -> bool {
     ottla_config::RevocationConfig::is_set_for_java(&SystemLookup)
 }
+
+/// Makes `-Djavax.net.ssl.trustStore` in `KAFKA_OPTS` the default trust store. Call it once, when the process starts.
+pub fn apply_java_trust_store() {
+    if let Some((path, password)) = ottla_config::java_trust_store(&SystemLookup) {
+        ottla_tls::set_default_trust_store(path.into(), password);
+    }
+}

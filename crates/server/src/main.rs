@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use ottla_cli::{Cli, Exit, Failure, Local, Tool};
 
 fn main() -> ExitCode {
+    ottla_cli::apply_java_trust_store();
     let mut arguments = std::env::args_os();
     match arguments.next().as_deref().map_or(Ok(None), Tool::of_name) {
         Ok(Some(tool)) => {

@@ -15,23 +15,13 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
+use crate::default_trust;
 use crate::error::{TlsError, handshake_error_text};
-use crate::pem;
 use crate::revocation::Revocation;
 use crate::settings::{ClientAuth, TlsSettings};
 use crate::store::{Identity, Stores};
 use crate::trust::{Role, Trust};
 use crate::verifier::{ClientVerifier, ServerVerifier};
-
-/// Where systems have the certificates that they trust, in PEM.
-const SYSTEM_STORES: [&str; 6] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/pki/tls/cacert.pem",
-    "/etc/ssl/cert.pem",
-];
 
 impl TlsSettings {
     /// The configuration of a listener. Its stores are read now.
@@ -175,23 +165,9 @@ fn trust(settings: &TlsSettings, stores: &Stores) -> Result<Trust, TlsError> {
     Ok(Trust::new(trusted(stores)?, revocation))
 }
 
-/// The configured certificates, or the system's.
+/// The configured certificates, or the default ones.
 fn trusted(stores: &Stores) -> Result<Vec<X509>, TlsError> {
-    if let Some(trusted) = &stores.trusted {
-        return Ok(trusted.clone());
-    }
-    let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    // One certificate that cannot be parsed is not trusted, and does not make the others unusable.
-    let mut found = texts.filter_map(|text| {
-        let sections = pem::sections(&text, "CERTIFICATE").ok()?;
-        Some(Vec::from_iter(sections.iter().filter_map(|it| X509::from_der(&it.bytes).ok())))
-    });
-    found.find(|found| !found.is_empty()).ok_or_else(|| {
-        TlsError::Setting(
-            "no ssl.truststore.location, and the system has no trusted certificates either"
-                .to_owned(),
-        )
-    })
+    stores.trusted.clone().map_or_else(default_trust::certificates, Ok)
 }
 
 fn unusable(error: rustls::Error) -> TlsError {

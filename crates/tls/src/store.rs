@@ -121,7 +121,7 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     Ok(Some(Identity { place, entries, keys }))
 }
 
-fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
+pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
     let (place, found) = match (&settings.trust_certificates, &settings.trust_store) {
         (Some(text), _) => {
             ("ssl.truststore.certificates".to_owned(), pem::certificates(text.expose()))

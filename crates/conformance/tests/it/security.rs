@@ -4,6 +4,7 @@
 mod certificates;
 mod listeners;
 mod operators;
+mod revocation;
 mod rotation;
 mod settings;
 mod stale;

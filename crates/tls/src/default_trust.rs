@@ -1,0 +1,56 @@
+//! The certificates that are trusted when the settings name no trust store.
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use openssl::x509::X509;
+use ottla_types::Secret;
+
+use crate::error::TlsError;
+use crate::settings::TlsSettings;
+use crate::{pem, store};
+
+/// Where systems have the certificates that they trust, in PEM.
+const SYSTEM_STORES: [&str; 6] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/cacert.pem",
+    "/etc/ssl/cert.pem",
+];
+
+static DEFAULT_STORE: OnceLock<TlsSettings> = OnceLock::new();
+
+/// Replaces the system's certificates by a JKS or PKCS12 store for the whole process, as Java's `javax.net.ssl.trustStore` does.
+/// The file is read when a configuration needs it.
+///
+/// # Panics
+/// If it is called twice.
+pub fn set_default_trust_store(path: PathBuf, password: Option<Secret>) {
+    let settings = TlsSettings {
+        trust_store: Some(path),
+        trust_store_password: password,
+        ..Default::default()
+    };
+    assert!(DEFAULT_STORE.set(settings).is_ok(), "the default trust store is set once");
+}
+
+pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
+    // Java falls back to its own certificates if the file is missing, which trusts more than was configured.
+    if let Some(settings) = DEFAULT_STORE.get() {
+        return store::trusted(settings).map(Option::unwrap_or_default);
+    }
+    let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
+    // One certificate that cannot be parsed is not trusted, and does not make the others unusable.
+    let mut found = texts.filter_map(|text| {
+        let sections = pem::sections(&text, "CERTIFICATE").ok()?;
+        Some(Vec::from_iter(sections.iter().filter_map(|it| X509::from_der(&it.bytes).ok())))
+    });
+    found.find(|found| !found.is_empty()).ok_or_else(|| {
+        TlsError::Setting(
+            "no ssl.truststore.location, and the system has no trusted certificates either"
+                .to_owned(),
+        )
+    })
+}
