@@ -76,6 +76,8 @@ pub(crate) struct Parts {
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
     /// Listeners that have accepted connections since the start.
     pub(crate) opened_listeners: Mutex<BTreeSet<String>>,
+    /// Whether outgoing connections still have the static settings, because the stored ones could not be applied at startup.
+    pub(crate) outgoing_awaits_repair: AtomicBool,
     /// Set when the node stops: fetches that wait for data are answered with what there is.
     pub(crate) stopping: AtomicBool,
     /// Notified then.

@@ -125,8 +125,10 @@ const CRL_FILE_KEY: &str = "ottla.ssl.crl.location";
 /// Other unknown keys are ignored, as in Kafka. Ignoring one of these would leave revocation unchecked.
 fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Result<(), TlsError> {
     // The second prefix is librdkafka's.
-    let is_for_crls = |key: &str| key.starts_with("ottla.ssl.") || key.starts_with("ssl.crl.");
-    match keys.find(|key| is_for_crls(key) && ![CRL_FILE_KEY, CRL_FETCH_KEY].contains(key)) {
+    let is_for_crls = |key: &str| key.contains("ottla.ssl.") || key.starts_with("ssl.crl.");
+    match keys.find(|key| {
+        is_for_crls(key) && ![CRL_FILE_KEY, CRL_FETCH_KEY].iter().any(|it| key.ends_with(it))
+    }) {
         None => Ok(()),
         Some(key) => Err(TlsError::Setting(format!(
             "unknown key {key}; the keys for CRLs are {CRL_FILE_KEY} and {CRL_FETCH_KEY}"
@@ -194,7 +196,12 @@ mod tests {
     #[test]
     fn a_misspelt_crl_key_is_rejected() {
         let read = |key: &str| Security::from_properties(&[(key.into(), "true".into())].into());
-        for key in ["ottla.ssl.crl.fetch", "ottla.ssl.clr.location", "ssl.crl.location"] {
+        for key in [
+            "ottla.ssl.crl.fetch",
+            "ottla.ssl.clr.location",
+            "ssl.crl.location",
+            "listener.name.a.ottla.ssl.crl",
+        ] {
             assert!(read(key).is_err_and(|error| error.to_string().contains(key)), "{key}");
         }
         assert!(read(CRL_FETCH_KEY).is_ok() && read("ssl.other").is_ok());

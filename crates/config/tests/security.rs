@@ -2,7 +2,7 @@
 
 use ottla_config::{
     Check, Input, Key, Kind, Layers, Loaded, NoLookup, Rejected, RevocationConfig, Target, Texts,
-    complete_client_settings, load, table,
+    load, table,
 };
 
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
@@ -72,14 +72,12 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
 }
 
 #[test]
-fn a_misspelt_crl_key_is_an_error_in_files_dynamic_configs_and_clients() {
+fn a_misspelt_crl_key_is_an_error_in_files_and_dynamic_configs() {
     let layers = Layers::new(loaded("").unwrap().settings.texts());
     for name in ["ottla.ssl.crl.locaton", "listener.name.a.ottla.ssl.crl", "ssl.crl.location"] {
         let texts = Texts::from([(name.to_owned(), "a.crl".to_owned())]);
         assert!(loaded(&format!("{name}=a.crl")).is_err(), "{name}");
         assert!(layers.validate_change(Target::Broker, &texts).is_err(), "{name}");
-        let error = complete_client_settings(texts, &NoLookup).unwrap_err().to_string();
-        assert!(error.contains(RevocationConfig::FILE_KEY), "{error}");
     }
 }
 

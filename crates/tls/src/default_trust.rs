@@ -1,5 +1,6 @@
 //! The certificates that are trusted when the settings name no trust store.
 
+use std::error::Error as _;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -7,7 +8,7 @@ use openssl::x509::X509;
 use ottla_types::Secret;
 
 use crate::error::TlsError;
-use crate::settings::TlsSettings;
+use crate::settings::{StoreType, TlsSettings};
 use crate::{pem, store};
 
 /// Where systems have the certificates that they trust, in PEM.
@@ -22,7 +23,7 @@ const SYSTEM_STORES: [&str; 6] = [
 
 static DEFAULT_STORE: OnceLock<TlsSettings> = OnceLock::new();
 
-/// Replaces the system's certificates by a JKS or PKCS12 store for the whole process, as Java's `javax.net.ssl.trustStore` does.
+/// Replaces the system's certificates by a JKS, PKCS12 or PEM store for the whole process, as Java's `javax.net.ssl.trustStore` does.
 /// The file is read when a configuration needs it.
 ///
 /// # Panics
@@ -36,10 +37,21 @@ pub fn set_default_trust_store(path: PathBuf, password: Option<Secret>) {
     assert!(DEFAULT_STORE.set(settings).is_ok(), "the default trust store is set once");
 }
 
+/// `None` if no default store is set.
+pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
+    let settings = DEFAULT_STORE.get()?;
+    let as_pem = TlsSettings { trust_store_type: StoreType::Pem, ..settings.clone() };
+    let found = store::trusted(settings).or_else(|error| store::trusted(&as_pem).or(Err(error)));
+    Some(found.map(Option::unwrap_or_default).map_err(|error| {
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        TlsError::Setting(format!("-Djavax.net.ssl.trustStore in KAFKA_OPTS: {error}{cause}"))
+    }))
+}
+
 pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
     // Java falls back to its own certificates if the file is missing, which trusts more than was configured.
-    if let Some(settings) = DEFAULT_STORE.get() {
-        return store::trusted(settings).map(Option::unwrap_or_default);
+    if let Some(found) = read_store() {
+        return found;
     }
     let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
     // One certificate that cannot be parsed is not trusted, and does not make the others unusable.

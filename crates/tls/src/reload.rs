@@ -194,6 +194,7 @@ impl<C> Reloadable<C> {
     ) -> Result<Option<Configs<C>>, TlsError> {
         let same = loaded.0 == *settings
             && loaded.1.trusted == stores.trusted
+            && loaded.1.default_trusted == stores.default_trusted
             && loaded.1.crls == stores.crls
             && loaded.1.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);

@@ -16,7 +16,7 @@ use crate::crl::Crl;
 use crate::error::{Fault, TlsError};
 use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::settings::{StoreType, TlsSettings};
-use crate::{jks, pem, pkcs12};
+use crate::{default_trust, jks, pem, pkcs12};
 
 /// One entry of a store.
 #[derive(Debug)]
@@ -47,6 +47,8 @@ impl<'a> Passwords<'a> {
 pub(crate) struct Stores {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Option<Vec<X509>>,
+    /// The content of the process's default trust store, if it applies and can be read. A reload compares it.
+    pub(crate) default_trusted: Option<Vec<X509>>,
     pub(crate) crls: Option<Arc<[Crl]>>,
 }
 
@@ -62,11 +64,10 @@ pub(crate) struct Identity {
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        Ok(Self {
-            identity: identity(settings)?,
-            trusted: trusted(settings)?,
-            crls: crls(settings)?,
-        })
+        let (identity, trusted) = (identity(settings)?, trusted(settings)?);
+        let default_trusted =
+            trusted.is_none().then(default_trust::read_store).flatten().and_then(Result::ok);
+        Ok(Self { identity, trusted, default_trusted, crls: crls(settings)? })
     }
 }
 

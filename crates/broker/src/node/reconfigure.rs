@@ -51,7 +51,12 @@ pub(crate) fn validate_security(
             .chain([&listeners.inter_broker])
             .any(|it| is_affected(it))
         {
-            outgoing(parts, &config, &texts, true)?;
+            outgoing(
+                parts,
+                &config,
+                &texts,
+                !parts.outgoing_awaits_repair.load(Ordering::Acquire),
+            )?;
         }
         dynamic_listeners::check_addresses(parts, &config)
     })
@@ -125,10 +130,16 @@ pub(crate) fn apply_security(parts: &Parts) {
 
 /// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
 fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
+    let awaits_repair = &parts.outgoing_awaits_repair;
+    let is_running = has_caught_up(parts) && !awaits_repair.load(Ordering::Acquire);
+    awaits_repair.store(!is_running, Ordering::Release);
     let (config, texts) = resolved(parts, &parts.node.layers.load())?;
     let mut outdated = certificates::apply(parts, &config, &texts);
-    match outgoing(parts, &config, &texts, has_caught_up(parts)) {
-        Ok(outgoing) => parts.node.outgoing.store(Arc::new(outgoing)),
+    match outgoing(parts, &config, &texts, is_running) {
+        Ok(outgoing) => {
+            parts.node.outgoing.store(Arc::new(outgoing));
+            awaits_repair.store(false, Ordering::Release);
+        }
         Err(error) => {
             tracing::error!(error, "connections to other nodes keep their old settings");
             outdated.insert(OUTGOING.to_owned());
@@ -190,12 +201,19 @@ fn outgoing(
         let Some((tls, (listener, security))) = current.tls.as_ref().zip(security) else {
             continue;
         };
-        let checked = tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))
-            .and_then(|it| match is_running || tls.has_settings(&it) {
-                true => tls.check_replacement(&it, parts.node.clock.wall()),
-                false => Ok(true),
-            });
-        checked.map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
+        let check = || {
+            let settings =
+                tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))?;
+            let (is_changed, now) = (!tls.has_settings(&settings), parts.node.clock.wall());
+            if is_changed && !is_running {
+                return Ok(());
+            }
+            if is_changed && *listener == listeners.inter_broker {
+                settings.check_own_certificate(now)?;
+            }
+            tls.check_replacement(&settings, now).map(drop)
+        };
+        check().map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
     }
     Outgoing::of_node(config, texts).map_err(|error| error.to_string())
 }

@@ -170,7 +170,16 @@ fn javas_trust_store_applies_to_a_listener_without_one() -> Result<()> {
     ensure!(!is_served(address, Some(&other.issue(2, "")?), &trust)?);
     let log = std::fs::read_to_string(node.folder().join("log"))?;
     let is_warned = log.contains("-Djdk.tls.server.protocols has no effect");
-    ensure!(node.kind() == Kind::Kafka || (is_warned && !log.contains("trustStore")), "{log}");
+    if node.kind() == Kind::Kafka {
+        return Ok(());
+    }
+    ensure!(is_warned && !log.contains("trustStore"), "{log}");
+    std::fs::copy(other.path("ca.pem"), ca.path("ca.p12"))?;
+    let key_store =
+        ("listener.name.tls.ssl.keystore.location", &*ca.path("1.pem").display().to_string());
+    ensure!(alter(&mut admin(&node)?, 1, &[key_store])?.is_none());
+    ensure!(!is_served(address, Some(&ca.path("2.pem")), &trust)?, "the store was not reloaded");
+    ensure!(is_served(address, Some(&other.path("2.pem")), &trust)?);
     Ok(())
 }
 

@@ -95,6 +95,42 @@ fn ottla_validates_the_certificate_that_a_broker_shows_to_controllers() -> Resul
     Ok(())
 }
 
+/// The static key store is for another host than the stored one, and the stored one is missing at startup.
+#[test]
+fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Result<()> {
+    let folder = Folder::new("stores")?;
+    let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
+    let (fixed, trust) =
+        (issue(&path("static"), &own, "localhost")?, trust(path("trust"), &[&own])?);
+    let options = replicating(&fixed, &trust);
+    let first = Node::start(Kind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
+    let key = "listener.name.inner.ssl.keystore.location";
+    let stored = issue(&path("stored"), &own, "localhost")?;
+    ensure!(alter(&mut admin(&node)?, 2, &[(key, &stored)])?.is_none());
+    node.stop()?;
+    issue(&path("static"), &own, "elsewhere.example")?;
+    std::fs::remove_file(&stored)?;
+    let log = node.folder().join("log");
+    let is_logged = |text| std::fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
+    std::thread::scope(|scope| {
+        let started = scope.spawn(|| node.restart());
+        wait_until("the error", LIMIT, || is_logged("the listener stays closed"))?;
+        issue(&path("stored"), &own, "localhost")?;
+        started.join().ok().context("a panic")?
+    })?;
+    let error = alter(&mut admin(&node)?, 2, &[(key, &stored)])?;
+    ensure!(error.is_none(), "{error:?}");
+
+    // A controller does not validate this.
+    std::fs::write(&log, "")?;
+    let untrusted = issue(&path("untrusted"), &Authority::new("other", validity()?)?, "localhost")?;
+    ensure!(
+        alter(&mut client(&first, first.controller(), None)?, 2, &[(key, &untrusted)])?.is_none()
+    );
+    wait_until("the rejection", LIMIT, || is_logged("other nodes keep their old settings"))
+}
+
 fn are_all_in_sync(node: &Node) -> Result<bool> {
     let response = run(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
     let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
