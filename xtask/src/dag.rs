@@ -1,66 +1,66 @@
-//! `cargo xtask dag`: which crate may depend on which.
-//!
-//! The table is the law, cargo's metadata the evidence. Rules: an arrow points to a lower layer only,
-//! so crates of one layer do not see each other; tokio is for shells; a core never sees a request.
+//! `cargo xtask dag`: checks which crate depends on which, against the layers of docs/architecture.md.
 
 use anyhow::{Result, bail};
 
 use crate::workspace::{self, Package};
 
-/// Layers from the bottom. A crate may depend on crates of earlier layers only.
-const LAYERS: &[(&str, &[&str])] = &[
-    ("foundation", &["codec", "types", "sys", "metrics"]),
-    ("format", &["config", "record", "schema", "protocol"]),
-    ("machinery", &["log", "coordinator", "quota"]),
-    ("auth", &["auth"]),
-    ("core", &["replica", "quorum", "metadata", "group", "txn", "share", "history"]),
-    ("tls", &["tls"]),
-    ("net", &["net"]),
-    ("client", &["client"]),
-    ("links", &["links"]),
-    ("storage", &["partitions"]),
-    ("drivers", &["coordinators", "controller"]),
-    ("figures", &["telemetry"]),
-    ("assembly", &["broker"]),
-    ("console", &["console"]),
-    ("tools", &["kafka-tools", "load"]),
-    ("command", &["cli"]),
-    ("dev cluster", &["devcluster"]),
-    ("binary", &["server"]),
-    ("development", &["testkit"]),
-    ("proof", &["sim", "storage-sim", "conformance", "xtask"]),
-    ("measuring", &["benches"]),
+/// The layers from the bottom up. Each is a list of tiers, and a crate may depend only on crates of earlier tiers.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    ("foundation", &[&["codec", "types", "sys", "metrics"]]),
+    ("formats", &[&["config", "record", "schema", "protocol"]]),
+    (
+        CORES,
+        &[
+            &["log", "coordinator", "quota"],
+            &["auth"],
+            &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
+        ],
+    ),
+    ("network", &[&["tls"], &["net"], &["client"], &["links"]]),
+    (NODE, &[&["partitions"], &["coordinators", "controller"], &["telemetry"], &["broker"]]),
+    (TOOLS, &[&["console"], &["kafka-tools", "load"], &["cli"], &["devcluster"]]),
+    ("binary", &[&["server"]]),
+    ("development", &[&["testkit"], &["sim", "storage-sim", "conformance", "xtask"], &["benches"]]),
 ];
 
-/// The lowest and the highest layer of crates that take events and return effects.
-const STORAGE: &str = "storage";
-const CORE: &str = "core";
-/// Crates as low as these that are none: one is the door to the system, one is written to from everywhere.
-const DOORS: [&str; 2] = ["sys", "metrics"];
+const CORES: &str = "cores";
+/// The two wings stand side by side: neither may depend on the other.
+const NODE: &str = "node";
+const TOOLS: &str = "tools";
 
-/// Crates that decide and never act: no clock, no file, no thread, no chance.
-pub(crate) fn cores() -> Vec<&'static str> {
-    let highest = layer_named(CORE);
-    let crates = LAYERS.iter().take(highest + 1).flat_map(|(_, crates)| *crates).copied();
-    crates.filter(|name| !DOORS.contains(name)).collect()
+/// Foundation crates that are not pure: one wraps system calls, and one is written to by all threads.
+const IMPURE: [&str; 2] = ["sys", "metrics"];
+
+/// Every crate with its layer and the index of its tier, from the bottom up.
+fn crates() -> impl Iterator<Item = (&'static str, &'static str, usize)> {
+    let tiers = LAYERS.iter().flat_map(|(layer, tiers)| tiers.iter().map(|tier| (*layer, *tier)));
+    tiers
+        .enumerate()
+        .flat_map(|(index, (layer, tier))| tier.iter().map(move |name| (*name, layer, index)))
 }
 
-/// Crates whose public signatures speak in types of their own, not in bare integers of the protocol.
-pub(crate) fn typed() -> impl Iterator<Item = &'static str> {
-    let layers = LAYERS.get(layer_named(STORAGE)..=layer_named(CORE)).unwrap_or_default();
-    layers.iter().flat_map(|(_, crates)| *crates).copied()
+/// The layer and tier of a crate.
+fn position(name: &str) -> Option<(&'static str, usize)> {
+    crates().find(|it| it.0 == name).map(|(_, layer, tier)| (layer, tier))
 }
 
-/// Whether a crate is one of the layers that programs of others are built on, and no assembly of them.
-pub(crate) fn is_layer_for_others(name: &str) -> bool {
-    layer(name).is_some_and(|layer| layer <= layer_named("client"))
+/// Crates that use no clock, file, thread or random number generator.
+pub(crate) fn pure_crates() -> Vec<&'static str> {
+    let low = crates().take_while(|(_, layer, _)| *layer != "network");
+    low.map(|(name, ..)| name).filter(|name| !IMPURE.contains(name)).collect()
 }
 
-fn layer_named(name: &str) -> usize {
-    LAYERS.iter().position(|(layer, _)| *layer == name).expect("a layer of the table")
+/// Whether a crate's public functions must use the newtypes of crate `types` for the protocol's integers.
+pub(crate) fn is_typed(name: &str) -> bool {
+    position(name).is_some_and(|(layer, _)| layer == CORES)
 }
 
-/// Outside crates that only the named crates may use, with what to do instead.
+/// Whether other programs may depend on a crate, which makes its public items a compatibility promise.
+pub(crate) fn is_embeddable(name: &str) -> bool {
+    position(name).zip(position("client")).is_some_and(|(own, client)| own.1 <= client.1)
+}
+
+/// Dependencies that only the listed crates may have, and what others do instead.
 const RESERVED: &[(&str, &[&str], &str)] = &[
     (
         "tokio",
@@ -82,7 +82,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "storage-sim",
             "benches",
         ],
-        "a core takes events and returns effects; the driver around it waits",
+        "a core takes events and returns effects; its shell waits",
     ),
     (
         "ottla-protocol",
@@ -105,9 +105,13 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
     (
         "anyhow",
         &["testkit", "sim", "storage-sim", "conformance", "benches", "xtask"],
-        "a library's error is an enum that says whose fault it is",
+        "a library returns an error enum",
     ),
-    ("axum", &["telemetry", "load", "devcluster"], "HTTP is telemetry's; a core reports `Stats`"),
+    (
+        "axum",
+        &["telemetry", "load", "devcluster"],
+        "HTTP servers belong in `telemetry`; a core returns `Stats`",
+    ),
     (
         "tracing",
         &[
@@ -122,64 +126,54 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
         ],
         "return what happened; the shell logs it",
     ),
-    ("rand", &[], "randomness comes in as an argument, drawn by the shell with rustix's getrandom"),
-    ("memmap2", &["sys"], "mapped files are `sys`'s only"),
-    ("libc", &["sys"], "use rustix, in `sys` or a shell; libc for what rustix has not"),
-    ("openssl", &["tls"], "certificates and keys are `tls`'s only; the TLS protocol is rustls"),
+    ("rand", &[], "take random numbers as arguments; the shell gets them from `sys`"),
+    ("memmap2", &["sys"], "only `sys` maps files"),
+    ("libc", &["sys"], "use rustix; libc is for `sys`, where rustix lacks a call"),
+    ("openssl", &["tls"], "only `tls` handles certificates and keys"),
 ];
 
 /// Checks the workspace and prints its layers.
 pub(crate) fn run() -> Result<()> {
-    let workspace = workspace::load()?;
-    let mut complaints = Vec::new();
-    for package in &workspace.packages {
-        complaints.extend(check(package));
+    let packages = workspace::load()?.packages;
+    let violations =
+        Vec::from_iter(packages.iter().flat_map(check).chain(unused_exceptions(&packages)));
+    for (layer, tiers) in LAYERS.iter().rev() {
+        println!("{layer:>12}  {}", tiers.concat().join(" "));
     }
-    complaints.extend(idle_permissions(&workspace.packages));
-    for (layer, crates) in LAYERS.iter().rev() {
-        println!("{layer:>12}  {}", crates.join(" "));
-    }
-    if complaints.is_empty() {
+    if violations.is_empty() {
         return Ok(());
     }
-    bail!("{} arrows point the wrong way:\n  {}", complaints.len(), complaints.join("\n  "))
+    bail!("{} dependency rules are violated:\n  {}", violations.len(), violations.join("\n  "))
 }
 
 fn check(package: &Package) -> Vec<String> {
-    let mut complaints = Vec::new();
-    let Some(own) = layer(&package.short) else {
-        complaints.push(format!(
-            "{}: not in a layer; add it to LAYERS in xtask/src/dag.rs",
-            package.short
-        ));
-        return complaints;
+    let name = package.short.as_str();
+    let Some((own_layer, own_tier)) = position(name) else {
+        return vec![format!("{name} is in no layer: add it to LAYERS in xtask/src/dag.rs")];
     };
+    let mut violations = Vec::new();
     for dependency in &package.dependencies {
-        if let Some((name, users, instead)) = RESERVED.iter().find(|r| r.0 == dependency.name)
-            && !users.contains(&package.short.as_str())
+        if let Some((reserved, users, advice)) = RESERVED.iter().find(|r| r.0 == dependency.name)
+            && !users.contains(&name)
             && !dependency.dev
-            && package.short != name.trim_start_matches("ottla-")
         {
-            complaints.push(format!("{} uses {name}: {instead}", package.short));
+            violations.push(format!("{name} uses {reserved}: {advice}"));
         }
         let Some(used) = dependency.name.strip_prefix("ottla-") else { continue };
-        let Some(other) = layer(used) else { continue };
-        // Tests of any crate may use the test helpers, which know only `schema`.
-        let test_helper = dependency.dev && used == "testkit";
-        // A crate's own tests ask for its features so.
-        let itself = dependency.dev && used == package.short;
-        if own <= other && !test_helper && !itself {
-            complaints.push(format!(
-                "{} ({}) uses {used} ({}): an arrow points down only; move the shared piece below both",
-                package.short, LAYERS[own].0, LAYERS[other].0
+        let Some((layer, tier)) = position(used) else { continue };
+        // All tests may use the testkit, and a crate's tests enable its features by depending on it.
+        let is_exempt = dependency.dev && (used == "testkit" || used == name);
+        if (own_tier <= tier || (own_layer, layer) == (TOOLS, NODE)) && !is_exempt {
+            violations.push(format!(
+                "{name} ({own_layer}) uses {used} ({layer}), which is not below it: move the shared code below both"
             ));
         }
     }
-    complaints
+    violations
 }
 
-/// Crates that may use what they do not use.
-fn idle_permissions(packages: &[Package]) -> Vec<String> {
+/// Reports each crate that [`RESERVED`] lists for a dependency that it does not have.
+fn unused_exceptions(packages: &[Package]) -> Vec<String> {
     let uses = |user: &str, name: &str| {
         let package = packages.iter().find(|package| package.short == user);
         package.is_some_and(|p| p.dependencies.iter().any(|used| used.name == name && !used.dev))
@@ -188,12 +182,8 @@ fn idle_permissions(packages: &[Package]) -> Vec<String> {
         RESERVED.iter().flat_map(|(name, users, _)| users.iter().map(move |u| (*u, *name)));
     permitted
         .filter(|(user, name)| !uses(user, name))
-        .map(|(user, name)| format!("{user} may use {name} and does not: take it out of RESERVED"))
+        .map(|(user, name)| format!("{user} does not use {name}: remove it from RESERVED"))
         .collect()
-}
-
-fn layer(name: &str) -> Option<usize> {
-    LAYERS.iter().position(|(_, crates)| crates.contains(&name))
 }
 
 #[cfg(test)]
@@ -201,50 +191,68 @@ mod tests {
     use super::*;
     use crate::workspace::Dependency;
 
-    fn complaints(short: &str, uses: &[(&str, bool)]) -> Vec<String> {
-        let dependencies =
-            uses.iter().map(|(n, dev)| Dependency { name: (*n).into(), dev: *dev }).collect();
-        check(&Package {
+    fn package(short: &str, dependency: &str, dev: bool) -> Package {
+        Package {
             short: short.into(),
             name: format!("ottla-{short}"),
             folder: "/".into(),
             published: true,
-            dependencies,
-        })
+            dependencies: vec![Dependency { name: dependency.into(), dev }],
+        }
     }
 
     #[test]
-    fn arrows_point_down() {
+    fn each_rule_reports_a_planted_violation() {
+        for (name, dependency, expected) in [
+            ("record", "ottla-log", "not below it"),
+            ("group", "ottla-metadata", "not below it"),
+            ("cli", "ottla-partitions", "not below it"),
+            ("broker", "ottla-cli", "not below it"),
+            ("log", "ottla-testkit", "not below it"),
+            ("mystery", "bytes", "in no layer"),
+        ] {
+            let found = check(&package(name, dependency, false));
+            assert!(matches!(&found[..], [only] if only.contains(expected)), "{name}: {found:?}");
+        }
+        for (dependency, _, advice) in RESERVED {
+            let found = check(&package("group", dependency, false));
+            assert!(matches!(&found[..], [only] if only.contains(advice)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn allowed_dependencies_pass() {
+        for (name, dependency, dev) in [
+            ("log", "ottla-record", false),
+            ("log", "ottla-testkit", true),
+            ("log", "ottla-log", true),
+            ("group", "tokio", true),
+            ("broker", "tokio", false),
+            ("server", "ottla-broker", false),
+        ] {
+            assert!(check(&package(name, dependency, dev)).is_empty(), "{name}: {dependency}");
+        }
+    }
+
+    #[test]
+    fn an_exception_is_reported_until_it_is_used() {
+        let is_reported =
+            |packages| unused_exceptions(packages).concat().contains("sys does not use libc");
+        let user = [package("sys", "libc", false)];
+        assert!(is_reported(&[]) && !is_reported(&user));
+    }
+
+    #[test]
+    fn crates_are_classified_by_their_layer() {
+        assert_eq!(["record", "log", "txn", "net"].map(is_typed), [false, true, true, false]);
         assert_eq!(
-            complaints(
-                "log",
-                &[("ottla-record", false), ("ottla-testkit", true), ("ottla-log", true)]
-            ),
-            Vec::<String>::new()
+            ["codec", "client", "links", "cli"].map(is_embeddable),
+            [true, true, false, false]
         );
-        assert_eq!(complaints("record", &[("ottla-log", false)]).len(), 1);
-    }
-
-    #[test]
-    fn cores_do_not_see_each_other() {
-        assert_eq!(complaints("group", &[("ottla-metadata", false)]).len(), 1);
-    }
-
-    #[test]
-    fn tokio_and_requests_are_for_shells() {
-        assert_eq!(complaints("group", &[("tokio", false), ("ottla-protocol", false)]).len(), 2);
-        assert_eq!(complaints("broker", &[("tokio", false), ("ottla-protocol", false)]).len(), 0);
-    }
-
-    #[test]
-    fn a_permission_that_is_not_used_goes() {
-        let all = idle_permissions(&[]);
-        let permissions: usize = RESERVED.iter().map(|(_, users, _)| users.len()).sum();
-        assert_eq!(all.len(), permissions);
-    }
-
-    #[test]
-    fn an_unknown_crate_wants_a_layer() {
-        assert!(complaints("mystery", &[])[0].contains("add it to LAYERS"));
+        let pure = pure_crates();
+        assert_eq!(
+            ["codec", "sys", "txn", "tls"].map(|it| pure.contains(&it)),
+            [true, false, true, false]
+        );
     }
 }

@@ -1,10 +1,10 @@
-//! `cargo xtask embed`: checks that a crate is usable by programs that have only its package.
+//! `cargo xtask embed`: checks that a crate is usable from its published package alone.
 //!
-//! Packs the crate and those that it needs as `cargo publish` would, unpacks them outside the workspace, and builds
-//! and runs the example of its README in a program whose dependencies are the lines of the same README. So no missing
-//! file, no leaked path and no unified feature can hide an error. The programs form a workspace of their own and use
-//! our target folder: outside crates that they share with each other or with us are compiled once. One more program
-//! gets `ottla-log` from git, as users of an unpublished crate do.
+//! Packages the crate and its dependencies as `cargo publish` would, and unpacks them outside the workspace. Then
+//! builds and runs the README's example, with the dependencies that the README lists. This exposes errors that a
+//! missing file, a leaked path or feature unification would hide. The example programs form a separate workspace but
+//! use our target directory, so that shared third-party crates are compiled once. One more program depends on
+//! `ottla-log` through git, as users of an unpublished crate do.
 
 mod packages;
 mod readme;
@@ -19,30 +19,30 @@ use crate::{dag, process};
 use packages::write_if_changed;
 use readme::Readme;
 
-/// The longest that an example may run.
+/// The time limit for running an example.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The crate that is also fetched from git.
 const FROM_GIT: &str = "log";
 
-/// Which crates.
+/// Options of `cargo xtask embed`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Crates by their short names, for example `log`.
+    /// Short names of the crates to check, for example `log`.
     crates: Vec<String>,
-    /// Every crate that may be published; those above the client are only packed.
+    /// Check every publishable crate; those in layers above the client are only packaged.
     #[arg(long)]
     all: bool,
 }
 
 impl Arguments {
-    /// `--all`.
+    /// Returns the equivalent of `--all`.
     pub(crate) fn everything() -> Self {
         Self { crates: Vec::new(), all: true }
     }
 }
 
-/// Embeds the named crates, or all.
+/// Checks the named crates, or all of them.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let chosen: Vec<&Package> = workspace
@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         .filter(|p| if arguments.all { is_library(p) } else { arguments.crates.contains(&p.short) })
         .collect();
     if chosen.is_empty() {
-        bail!("name a crate, or --all");
+        bail!("specify a crate or --all");
     }
     let folder = workspace.target.join("embed");
     let needed = packages::needed(&workspace, &chosen);
@@ -65,9 +65,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             .with_context(|| format!("{} has no README.md", package.name))?;
         let readme = Readme::parse(&readme, &package.name)
             .with_context(|| format!("README.md of {}", package.name))?;
-        // Building the assemblies too takes as long as all others, and their examples run as doc tests.
-        if arguments.all && !dag::is_layer_for_others(&package.short) {
-            println!("{} can be packed", package.name);
+        // Building the higher-level crates would double the time, and their examples already run as doc tests.
+        if arguments.all && !dag::is_embeddable(&package.short) {
+            println!("{} can be packaged", package.name);
             continue;
         }
         let name = format!("embeds-{}", package.short);
@@ -82,8 +82,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     for (package, name, readme) in &members {
         eprintln!("embedding {}", package.name);
         build_and_run(&workspace, &programs, name, readme)
-            .with_context(|| format!("{} cannot be used alone", package.name))?;
-        println!("{} can be used alone", package.name);
+            .with_context(|| format!("{} does not work standalone", package.name))?;
+        println!("{} works standalone", package.name);
     }
     if chosen.iter().any(|package| package.short == FROM_GIT) {
         from_git(&workspace, &folder.join("git"), &profile)?;
@@ -109,27 +109,28 @@ fn lock(workspace: &Workspace, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Builds one program with only the features that it asks for, and runs it if its example can run anywhere.
+/// Builds one program with only the features that it enables, and runs it unless the example is `no_run`.
 fn build_and_run(workspace: &Workspace, folder: &Path, name: &str, readme: &Readme) -> Result<()> {
     let mut command = process::cargo(folder, &["build", "--quiet", "--package", name]);
     process::run(command.env("CARGO_TARGET_DIR", &workspace.target))
-        .context("the README's [dependencies] must name all that its example uses")?;
+        .context("the README's [dependencies] must list every crate that its example uses")?;
     if !readme.runs {
         return Ok(());
     }
     let mut example = std::process::Command::new(workspace.target.join("debug").join(name));
     let ended = process::run_bounded(example.current_dir(folder), LIMIT, |_| ())?;
-    ensure!(ended, "the README's example fails");
+    ensure!(ended, "the README's example failed");
     Ok(())
 }
 
-/// Builds and runs the example of the last commit with dependencies from git: cargo fetches commits, not files.
+/// Builds and runs the example with git dependencies. Uses the last commit, because cargo does not see uncommitted
+/// files.
 fn from_git(workspace: &Workspace, folder: &Path, profile: &str) -> Result<()> {
     let file = format!("HEAD:crates/{FROM_GIT}/README.md");
     let mut command = std::process::Command::new("git");
     let Ok(text) = process::output(command.args(["show", &file]).current_dir(&workspace.root))
     else {
-        eprintln!("this is no git repository, so nothing is fetched from it");
+        eprintln!("not a git repository; skipping the git dependency check");
         return Ok(());
     };
     let name = format!("fetches-{FROM_GIT}");
@@ -141,17 +142,19 @@ fn from_git(workspace: &Workspace, folder: &Path, profile: &str) -> Result<()> {
     write_program(folder, &name, &readme)?;
     lock(workspace, folder)?;
     build_and_run(workspace, folder, &name, &readme)
-        .with_context(|| format!("ottla-{FROM_GIT} cannot be used from git"))?;
-    println!("ottla-{FROM_GIT} can be used from git");
+        .with_context(|| format!("ottla-{FROM_GIT} does not work as a git dependency"))?;
+    println!("ottla-{FROM_GIT} works as a git dependency");
     Ok(())
 }
 
-/// Returns our development profile: otherwise the programs could not share build results with the workspace. Our own
+/// Returns our dev profile, which the programs need in order to share build artifacts with the workspace. Our own
 /// crates are not shared, and compile fastest without optimisation.
 fn profile(manifest: &str, needed: &[&Package]) -> Result<String> {
-    let from = manifest.find("[profile.dev]\n").context("no profile for development")?;
+    let from = manifest.find("[profile.dev]\n").context("Cargo.toml has no [profile.dev]")?;
     let rest = &manifest[from..];
-    let to = rest.find("\n[profile.release]").context("no profile after that for development")?;
+    let to = rest
+        .find("\n[profile.release]")
+        .context("Cargo.toml has no [profile.release] after [profile.dev]")?;
     let foreign = rest[..to].lines().filter(|line| !line.starts_with("ottla-"));
     let own = needed.iter().map(|package| format!("{} = {{ opt-level = 0 }}", package.name));
     let (mut text, mut own) = (String::new(), Some(own));

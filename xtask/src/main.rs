@@ -1,13 +1,16 @@
-//! `cargo xtask`: build, check, test and compare Ottla.
+//! `cargo xtask`: build, check, test and benchmark Ottla.
 //!
-//! Every development command of the repository is here, so that a clone needs nothing but cargo. Progress
-//! goes to stderr, results to stdout. Nothing here is part of the product.
+//! All development commands live here, so that a clone needs only cargo. Progress goes to stderr, results to stdout.
+//! None of this is part of the product.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
     reason = "printing is a command-line tool's job"
 )]
-#![allow(clippy::indexing_slicing, reason = "reads our own sources and tables, no foreign bytes")]
+#![allow(
+    clippy::indexing_slicing,
+    reason = "reads only our own sources and tables, no untrusted input"
+)]
 
 mod bench;
 mod codegen;
@@ -35,7 +38,7 @@ mod workspace;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
-/// Build, check, test and compare Ottla.
+/// Build, check, test and benchmark Ottla.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 struct Arguments {
@@ -45,60 +48,60 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build quickly, at the cost of some speed, and run a combined node with its data in ./data.
+    /// Build with a fast-compiling, less optimised profile and run a combined node with its data in ./data.
     Run(run::Arguments),
-    /// Run every check: format, lints, layers, house rules, unit tests, foreign clients, embedding.
+    /// Run every check: formatting, lints, crate layering, project rules, unit tests, third-party clients, embedding.
     Test(test::Arguments),
-    /// Fetch foreign clients and a real Kafka by name, with locked versions.
+    /// Fetch third-party clients and Apache Kafka by name, at locked versions.
     Peers(peers::Arguments),
-    /// Generate Rust from the schema tables; with --check only say whether it is current.
+    /// Generate Rust code from the schema tables; with --check, only verify that it is up to date.
     Codegen {
         /// Change nothing; fail if a generated file is stale.
         #[arg(long)]
         check: bool,
     },
-    /// Check which crate may depend on which.
+    /// Check the dependency rules between crates.
     Dag,
-    /// Check the house rules that a text search can check.
-    Tidy(tidy::Arguments),
-    /// Build and run a throw-away crate outside the workspace that uses one of our crates alone.
+    /// Check the project rules that a text search can verify.
+    Tidy,
+    /// Check that a crate works standalone, by building and running a temporary program outside the workspace.
     Embed(embed::Arguments),
-    /// Run foreign clients and tools against the real binary.
+    /// Run third-party clients and tools against the real binary.
     Conformance(conformance::Arguments),
-    /// Simulate a cluster from a seed, or for hours; arguments go to the simulator.
+    /// Simulate a cluster with one seed or for hours; arguments are passed to the simulator.
     Sim {
-        /// For the simulator: `cargo xtask sim -- --help` lists them.
+        /// Simulator arguments; `cargo xtask sim -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Simulate the storage threads of brokers on disks that fill up and lose power; arguments go to the simulator.
+    /// Simulate the brokers' storage threads with full disks and power failures; arguments are passed to the simulator.
     StorageSim {
-        /// For the simulator: `cargo xtask storage-sim -- --help` lists them.
+        /// Simulator arguments; `cargo xtask storage-sim -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Measure: criterion benchmarks, footprint, or Ottla and Kafka side by side.
+    /// Run benchmarks: criterion, footprint, or comparisons with Kafka.
     Bench(bench::Arguments),
-    /// Mutate inputs of every decoder, or whole frames over a socket, for longer than the tests do.
+    /// Fuzz every decoder, and a node over a socket, for longer than the regular tests do.
     Fuzz(conformance::FuzzArguments),
-    /// Cut the power of the segment log at every step of random workloads, for longer than the tests do.
+    /// Simulate a power failure at every step of random segment log workloads, for longer than the regular tests do.
     Crash(crash::Arguments),
-    /// Kill, stop and cut off the nodes of a cluster while clients send: nothing acknowledged may be lost.
+    /// Kill, pause and isolate a cluster's nodes under load, and check that no acknowledged record is lost.
     Faults(faults::Arguments),
-    /// Let many clients come and go in a cluster to which nothing happens.
+    /// Run many short-lived clients against a fault-free cluster.
     Healthy(healthy::Arguments),
-    /// Puts bugs into the segment log, one at a time: its tests must notice each.
+    /// Run mutation tests: inject bugs one at a time, and check that the tests detect each.
     Mutants(mutants::Arguments),
-    /// Cuts the power of real file systems under the segment log, or under whole nodes.
+    /// Simulate power failures on real file systems, under the segment log or under entire nodes.
     PowerCuts(power_cuts::Arguments),
-    /// What needs a nightly toolchain: libFuzzer and Miri on the segment log.
+    /// Run the checks that need a nightly toolchain: libFuzzer and Miri on the segment log.
     #[command(subcommand)]
     Nightly(nightly::What),
-    /// Build what people download: archive, Debian package, container image, Helm chart.
+    /// Build the release artifacts: archive, Debian package, container image, Helm chart.
     Dist(dist::Arguments),
-    /// Roll clusters from another release to today's and back, under load.
+    /// Test a rolling upgrade from another release and the rollback, under load.
     Upgrade(upgrade::Arguments),
-    /// Measure the shape of the sources: lengths, comment share, asserts, tests.
+    /// Print source code statistics: lengths, comment ratio, asserts, tests.
     Codestat(codestat::Arguments),
 }
 
@@ -119,7 +122,7 @@ fn execute(command: Command) -> Result<()> {
         Command::Peers(arguments) => peers::run(&arguments),
         Command::Codegen { check } => codegen::run(check),
         Command::Dag => dag::run(),
-        Command::Tidy(arguments) => tidy::run(&arguments),
+        Command::Tidy => tidy::run(),
         Command::Embed(arguments) => embed::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
         Command::Sim { arguments } => run::sim("ottla-sim", "dev", &arguments),

@@ -1,8 +1,7 @@
 //! `cargo xtask test`: every check that must pass before a change is accepted.
 //!
-//! The workspace is compiled once, with one profile. The test programs then run two at a time, each with a time
-//! limit, so that a hang is a failure. At the same time cargo compiles the rest: examples of the documentation, and
-//! the crates for embedding.
+//! The workspace is compiled once, with one profile. The test programs then run two at a time, each with a time limit,
+//! so that a hang is a failure. Meanwhile cargo compiles the rest: the doc tests and the embedding checks.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,46 +19,54 @@ use crate::summary::{self, Summary};
 use crate::workspace::{self, Workspace};
 use crate::{codegen, conformance, dag, embed, tidy};
 
-/// What to leave out.
+/// Selects the checks.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Leave out the foreign clients.
+    /// Skip the conformance tests with third-party clients.
     #[arg(long)]
     no_conformance: bool,
-    /// Leave out embedding.
+    /// Skip the embedding checks.
     #[arg(long)]
     no_embed: bool,
+    /// Run only the tests of this crate, such as `log`; may be repeated.
+    #[arg(long, short, value_name = "CRATE")]
+    package: Vec<String>,
+    /// Run only the tests of the crates with files that differ from this revision.
+    #[arg(long, value_name = "REV", num_args = 0..=1, default_missing_value = "HEAD")]
+    changed: Option<String>,
 }
 
-/// The longest that one test program may take.
+/// The time limit for one test program.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(900);
 
-/// Number of test programs that run at the same time: they often wait for the programs that they have started.
+/// The number of test programs that run concurrently. They often wait for their child processes.
 const LANES: usize = 2;
 
-/// A compiled test program, or one module of the program `it`: each has its own time limit and its own line in the
-/// summary.
+/// A compiled test program, or one module of the `it` program. Each has its own time limit and summary line.
 pub(crate) struct Program {
-    /// Package, and target or module, for example `log crash`.
+    /// The package followed by the target or module, for example `log crash`.
     pub(crate) name: String,
-    /// Its package's short name.
+    /// The package's short name.
     pub(crate) package: String,
     executable: PathBuf,
     folder: PathBuf,
-    /// The module's tests by their full names; none if it is a whole program.
+    /// The full names of the module's tests; empty for an entire program.
     tests: Vec<String>,
 }
 
-/// What one build produced.
+/// The executables produced by one build.
 pub(crate) struct Built {
     pub(crate) programs: Vec<Program>,
-    /// The binary `ottla`.
+    /// The `ottla` binary.
     pub(crate) server: Option<PathBuf>,
 }
 
-/// Runs all checks, prints the table and the closing line.
+/// Runs all checks and prints the summary.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
+    if !arguments.package.is_empty() || arguments.changed.is_some() {
+        return run_selected(&workspace, arguments);
+    }
     let mut summary = Summary::default();
     static_checks(&workspace, &mut summary);
     // Peers are fetched while cargo compiles everything for the first time.
@@ -93,13 +100,57 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if failed == 0 { Ok(()) } else { bail!("{failed} checks or tests failed") }
 }
 
+/// Runs the static checks and the tests of some crates, without clippy, doc tests and embedding.
+fn run_selected(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
+    let changed =
+        arguments.changed.as_deref().map(|it| changed_files(workspace, it)).transpose()?;
+    let packages = select(workspace, &arguments.package, &changed.unwrap_or_default())?;
+    let mut summary = Summary::default();
+    static_checks(workspace, &mut summary);
+    if packages.is_empty() {
+        eprintln!("no crate has changed");
+    } else {
+        eprintln!("testing {}", packages.join(", "));
+        let needs_peers = packages.contains(&"conformance");
+        let found = if needs_peers { peers::prepare_all(workspace) } else { Vec::new() };
+        let (built, environment) = (build(workspace, &packages)?, [peers::unreachable(&found)]);
+        run_programs(workspace, &built, &mut summary, &environment, "", |program| {
+            packages.contains(&program.package.as_str())
+        });
+    }
+    println!("{}", summary.render());
+    let (_, failed) = summary.totals();
+    if failed == 0 { Ok(()) } else { bail!("{failed} checks or tests failed") }
+}
+
+/// Returns the changed and untracked files, one per line, relative to the repository root.
+fn changed_files(workspace: &Workspace, revision: &str) -> Result<String> {
+    let git = |arguments: &[&str]| {
+        process::output(Command::new("git").current_dir(&workspace.root).args(arguments))
+    };
+    let tracked = git(&["diff", "--name-only", "--no-renames", revision, "--"])?;
+    Ok(format!("{tracked}\n{}", git(&["ls-files", "--others", "--exclude-standard"])?))
+}
+
+/// Returns the crates that are listed in `names` or contain a changed file.
+fn select<'a>(workspace: &'a Workspace, names: &[String], changed: &str) -> Result<Vec<&'a str>> {
+    let packages = &workspace.packages;
+    if let Some(unknown) = names.iter().find(|name| packages.iter().all(|it| it.short != **name)) {
+        let known = Vec::from_iter(packages.iter().map(|it| it.short.as_str()));
+        bail!("unknown crate {unknown}; available crates: {}", known.join(", "));
+    }
+    let is_changed = |dir| changed.lines().any(|file| workspace.root.join(file).starts_with(dir));
+    let selected = packages.iter().filter(|it| names.contains(&it.short) || is_changed(&it.folder));
+    Ok(selected.map(|it| it.short.as_str()).collect())
+}
+
 fn static_checks(workspace: &Workspace, summary: &mut Summary) {
     summary.check("fmt", || {
         process::run(&mut process::cargo(&workspace.root, &["fmt", "--all", "--check"]))
     });
     summary.check("codegen --check", || codegen::run(true));
     summary.check("dag", dag::run);
-    summary.check("tidy", || tidy::run(&tidy::Arguments::default()));
+    summary.check("tidy", tidy::run);
 }
 
 fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
@@ -127,8 +178,7 @@ fn run_all_programs(
     }
 }
 
-/// Compiles the parts that are built separately: examples of the documentation, and crates that depend on one of
-/// ours.
+/// Runs the checks that compile separately: the doc tests and the embedding checks.
 fn compile_rest(workspace: &Workspace, arguments: &Arguments) -> Summary {
     let mut summary = Summary::default();
     doc_tests(workspace, &mut summary);
@@ -138,7 +188,7 @@ fn compile_rest(workspace: &Workspace, arguments: &Arguments) -> Summary {
     summary
 }
 
-/// Compiles the test programs of these packages, or of all if none is named, and the server.
+/// Compiles the server and the test programs of `packages`, or of all packages if it is empty.
 pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<Built> {
     eprintln!("==> build");
     let mut command = process::cargo(
@@ -149,7 +199,10 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<Built> {
         command.arg("--workspace");
     }
     for package in packages.iter().chain(packages.first().map(|_| &"server")) {
-        command.arg("--package").arg(format!("ottla-{package}"));
+        let known = workspace.packages.iter().find(|it| it.short == *package);
+        command
+            .arg("--package")
+            .arg(&known.with_context(|| format!("unknown crate {package}"))?.name);
     }
     let text = process::output(&mut command)?;
     let mut built = Built { programs: Vec::new(), server: None };
@@ -169,7 +222,7 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<Built> {
     Ok(built)
 }
 
-/// Returns the modules of a program, from its output for `--list`.
+/// Splits a test program into its modules, based on its `--list` output.
 fn modules(program: &Program, list: &str) -> Vec<Program> {
     let mut modules: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for test in list.lines().filter_map(|line| line.strip_suffix(": test")) {
@@ -203,7 +256,7 @@ fn note_artifact(message: &Value, built: &mut Built) {
     built.programs.push(Program { name, package, executable, folder, tests: Vec::new() });
 }
 
-/// Runs the chosen programs, only their tests with `tests` in the name, and notes the counts of each program.
+/// Runs the selected programs, limited to tests whose name contains `tests`, and records each program's counts.
 pub(crate) fn run_programs(
     workspace: &Workspace,
     built: &Built,
@@ -212,8 +265,8 @@ pub(crate) fn run_programs(
     tests: &str,
     chosen: impl Fn(&Program) -> bool,
 ) {
-    // Starts with the last: tests with foreign clients and whole nodes take longest, and short ones then fill the
-    // gaps.
+    // Runs in reverse order: tests with third-party clients and real nodes take longest, and the short ones then fill
+    // the gaps.
     let waiting: Mutex<Vec<&Program>> =
         Mutex::new(built.programs.iter().filter(|p| chosen(p)).collect());
     let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop();
@@ -222,14 +275,14 @@ pub(crate) fn run_programs(
         while let Some(program) = next() {
             let (start, mut text) = (Instant::now(), String::new());
             let counted = run_program(workspace, built, program, environment, tests, &mut text);
-            // The lock keeps the output of a program together.
+            // The lock keeps each program's output contiguous.
             let mut summary = noted.lock().unwrap_or_else(PoisonError::into_inner);
             println!("==> {}\n{text}", program.name);
             let (passed, failed) = counted.unwrap_or_else(|error| {
                 eprintln!("{}: {error:#}", program.name);
                 (0, 1)
             });
-            // A program without tests gets no line.
+            // A program without tests gets no summary line.
             if passed + failed > 0 {
                 summary.note(&program.name, passed, failed, start.elapsed());
             }
@@ -300,6 +353,17 @@ fn doc_tests(workspace: &Workspace, summary: &mut Summary) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changed_files_and_names_select_their_crates() -> Result<()> {
+        let workspace = workspace::load()?;
+        let changed = "crates/storage-sim/src/lib.rs\ndocs/cli.md\n\nxtask/Cargo.toml";
+        let mut selected = select(&workspace, &["log".to_owned()], changed)?;
+        selected.sort_unstable();
+        assert_eq!(selected, ["log", "storage-sim", "xtask"]);
+        assert!(select(&workspace, &["lgo".to_owned()], "").is_err());
+        Ok(())
+    }
 
     #[test]
     fn cargo_names_programs_and_the_server() {

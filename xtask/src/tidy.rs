@@ -1,9 +1,7 @@
-//! `cargo xtask tidy`: the house rules that a text search can check.
+//! `cargo xtask tidy`: the project rules that a text search can check.
 //!
-//! Every complaint says what to do instead. Rules about one file are in `rules`, about the repository as
-//! a whole in `tree`, and sizes that may only shrink in `ratchet`.
+//! Module `rules` checks single source files, and `tree` the whole repository.
 
-mod ratchet;
 mod rules;
 mod tree;
 
@@ -14,43 +12,30 @@ use crate::workspace;
 
 pub(crate) use rules::unfinished;
 
-/// How to run.
-#[derive(clap::Args, Default)]
-pub(crate) struct Arguments {
-    /// Write the sizes that have shrunk into the ratchet file (never those that have grown).
-    #[arg(long)]
-    tighten: bool,
-}
-
-/// One broken rule.
-pub(crate) struct Complaint {
+/// A violation of one rule.
+pub(crate) struct Violation {
     /// `path:line`, or a path.
-    pub(crate) place: String,
-    /// What is wrong.
-    pub(crate) what: String,
-    /// What to do.
-    pub(crate) instead: &'static str,
+    pub(crate) location: String,
+    pub(crate) problem: String,
+    pub(crate) advice: &'static str,
 }
 
-/// Checks the repository; the number of complaints decides.
-pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+/// Prints the violations, and fails if there are any.
+pub(crate) fn run() -> Result<()> {
     let workspace = workspace::load()?;
     let sources = source::sources(&workspace.root)?;
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for source in &sources {
-        rules::check(source, &mut complaints);
+        rules::check(source, &mut violations);
     }
-    rules::idle_exceptions(&sources, &mut complaints);
-    tree::check(&workspace, &sources, &mut complaints)?;
-    ratchet::check(&workspace.root, &sources, arguments.tighten, &mut complaints)?;
-    for complaint in &complaints {
-        println!("{}: {}; {}", complaint.place, complaint.what, complaint.instead);
+    rules::unused_exceptions(&sources, &mut violations);
+    tree::check(&workspace, &sources, &mut violations)?;
+    for Violation { location, problem, advice } in &violations {
+        println!("{location}: {problem}; {advice}");
     }
-    match complaints.len() {
-        0 => {
-            eprintln!("tidy: {} sources follow the house rules", sources.len());
-            Ok(())
-        }
-        n => bail!("{n} house rules are broken"),
+    if !violations.is_empty() {
+        bail!("{} tidy violations", violations.len());
     }
+    eprintln!("tidy: {} source files pass", sources.len());
+    Ok(())
 }

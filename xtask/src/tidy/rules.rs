@@ -1,45 +1,99 @@
 //! Rules about one source file.
 
-use super::Complaint;
+use super::Violation;
 use crate::dag;
 use crate::source::Source;
 
-/// What a core must not touch, and what to do instead.
-const WORLD: [(&str, &str); 9] = [
+/// Calls that a pure crate must not make, and what to do instead.
+const IMPURE_CALLS: [(&str, &str); 9] = [
     ("Instant::now", "take `now: MonoTime` as an argument"),
     ("SystemTime::now", "take `WallTime` as an argument"),
     ("thread::spawn", "let the shell that owns this core supply the thread"),
     ("thread::sleep", "return a deadline from poll_timeout"),
     ("std::net::Tcp", "sockets belong to `net`"),
-    ("std::fs::", "go through the storage door (`log/src/storage`)"),
+    ("std::fs::", "use the trait `Storage` of crate `log`"),
     ("std::env::var", "take the value as an argument"),
     ("tokio::", "a core takes events and returns effects"),
     ("rand::", "take the random number as an argument"),
 ];
 
-/// Files that may touch one of these, with the only word allowed to them.
-const DOORS: [(&str, &str); 3] = [
+/// Paths that may make one of these calls.
+const PURITY_EXCEPTIONS: [(&str, &str); 3] = [
     ("crates/log/src/storage/", "std::fs::"),
-    // As a fault for tests.
+    // An injected fault, for tests.
     ("crates/log/src/storage/fs.rs", "thread::sleep"),
     // A file range is a value that names an open file; only `net` reads it.
     ("crates/codec/src/records.rs", "std::fs::"),
 ];
 
 /// Checks one source.
-pub(super) fn check(source: &Source, complaints: &mut Vec<Complaint>) {
-    head(source, complaints);
-    unfinished_work(source, complaints);
-    tests_come_last(source, complaints);
+pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
+    module_comment(source, violations);
+    unfinished_work(source, violations);
+    tests_come_last(source, violations);
     if source.path.starts_with("crates/") || source.path.starts_with("benches/") {
-        test_manners(source, complaints);
+        banned_in_tests(source, violations);
     }
-    // Crate `types` reads codes from numbers, which have no end.
+    // Crate `types` matches on integers, which needs a catch-all.
     if source.path.ends_with("/src/error_code.rs") && !source.path.starts_with("crates/types/") {
-        exhaustive(source, complaints);
+        no_catch_all(source, violations);
     }
-    core_purity(source, complaints);
-    unsafe_code(source, complaints);
+    core_purity(source, violations);
+    unsafe_code(source, violations);
+    file_length(source, violations);
+    bare_integers(source, violations);
+    vague_words(source, violations);
+}
+
+/// Limit of a file's lines, without its tests. Tables of data are exempt.
+const FILE_LINES_MAX: usize = 600;
+
+fn file_length(source: &Source, violations: &mut Vec<Violation>) {
+    let is_table = source.path.contains("/table/") || source.path.ends_with("/table.rs");
+    let lines = source.production_lines();
+    if FILE_LINES_MAX < lines && !is_table {
+        let problem = format!("{lines} lines, and the limit is {FILE_LINES_MAX}");
+        violations.push(violation(source, 0, problem, "split the file by responsibility"));
+    }
+}
+
+/// Kafka's offsets, timestamps and producer ids are all `i64`, and easy to mix up. Sizes and counts are unsigned.
+fn bare_integers(source: &Source, violations: &mut Vec<Violation>) {
+    if source.is_test_file() || !crate_name(source).is_some_and(dag::is_typed) {
+        return;
+    }
+    let code = source.production_code();
+    for (start, _) in code.match_indices("pub fn ") {
+        let signature = code[start..].split(['{', ';']).next().unwrap_or_default();
+        let is_conversion =
+            ["fn from_", "fn to_", "fn as_"].iter().any(|it| signature.contains(it));
+        if signature.contains("i64") && !is_conversion {
+            let line = code[..start].matches('\n').count();
+            violations.push(violation(
+                source,
+                line,
+                "`i64` in a public function of a core",
+                "use a newtype of crate `types`",
+            ));
+        }
+    }
+}
+
+fn vague_words(source: &Source, violations: &mut Vec<Violation>) {
+    const VAGUE: [&str; 5] = ["whoever", "somebody", "someone", "anybody", "nobody"];
+    let lines = source.text.lines().zip(&source.comment).enumerate();
+    for (at, (line, _)) in lines.filter(|(_, (_, is_comment))| **is_comment) {
+        let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+        if let Some(word) = words.find(|word| VAGUE.iter().any(|it| word.eq_ignore_ascii_case(it)))
+        {
+            let advice = "name who acts: the leader, the client, the caller";
+            violations.push(violation(source, at, format!("`{word}` in a comment"), advice));
+        }
+    }
+}
+
+fn crate_name(source: &Source) -> Option<&str> {
+    source.path.strip_prefix("crates/")?.split('/').next()
 }
 
 /// The word in a line that marks unfinished work.
@@ -56,74 +110,74 @@ pub(crate) fn unfinished(line: &str) -> Option<&'static str> {
     })
 }
 
-fn complain(
+fn violation(
     source: &Source,
     line: usize,
-    what: impl Into<String>,
-    instead: &'static str,
-) -> Complaint {
-    Complaint { place: format!("{}:{}", source.path, line + 1), what: what.into(), instead }
+    problem: impl Into<String>,
+    advice: &'static str,
+) -> Violation {
+    Violation { location: format!("{}:{}", source.path, line + 1), problem: problem.into(), advice }
 }
 
-fn head(source: &Source, complaints: &mut Vec<Complaint>) {
+fn module_comment(source: &Source, violations: &mut Vec<Violation>) {
     let first = source.text.lines().find(|l| !l.trim().is_empty()).unwrap_or_default();
     let included = first.starts_with("#![doc = include_str!");
     if !first.starts_with("//!") && !included {
-        complaints.push(complain(
+        violations.push(violation(
             source,
             0,
-            "no `//!` head",
-            "say what this file is and what it deliberately does not do",
+            "no `//!` comment",
+            "begin the file with what it is for",
         ));
     }
 }
 
-fn unfinished_work(source: &Source, complaints: &mut Vec<Complaint>) {
+fn unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
     const MACROS: [&str; 3] = ["todo!", "unimplemented!", "dbg!"];
     for (at, line) in source.text.lines().enumerate() {
         if let Some(mark) = unfinished(line).filter(|_| line.contains("//")) {
-            complaints.push(complain(
+            violations.push(violation(
                 source,
                 at,
                 format!("{mark} comment"),
-                "do it, or open an issue and leave no mark",
+                "do it now, or open an issue",
             ));
         }
     }
     let code: String = source.code.iter().collect();
     for (at, line) in code.lines().enumerate() {
         for name in MACROS.iter().filter(|m| line.contains(*m)) {
-            complaints.push(complain(
+            violations.push(violation(
                 source,
                 at,
                 format!("`{name}`"),
-                "finish it; an error value beats a panic",
+                "finish the code, or return an error",
             ));
         }
     }
 }
 
-fn tests_come_last(source: &Source, complaints: &mut Vec<Complaint>) {
+fn tests_come_last(source: &Source, violations: &mut Vec<Violation>) {
     let code: String = source.code.iter().collect();
     let mut inside = false;
     for (at, line) in code.lines().enumerate() {
         let is_test = source.test.get(at).copied().unwrap_or(false);
         inside |= is_test && line.trim_start().starts_with("mod tests {");
         if inside && !is_test && !line.trim().is_empty() {
-            complaints.push(complain(
+            violations.push(violation(
                 source,
                 at,
                 "code after `mod tests`",
-                "tests stand last in a file",
+                "put the tests at the end of the file",
             ));
             return;
         }
     }
 }
 
-fn test_manners(source: &Source, complaints: &mut Vec<Complaint>) {
+fn banned_in_tests(source: &Source, violations: &mut Vec<Violation>) {
     const BANNED: [(&str, &str); 4] = [
-        ("#[ignore", "a test runs or goes; long runs are commands of `cargo xtask`"),
+        ("#[ignore", "run the test or delete it; long runs are `cargo xtask` commands"),
         ("#[should_panic", "return an error and assert on it"),
         ("thread::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
         ("time::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
@@ -135,19 +189,19 @@ fn test_manners(source: &Source, complaints: &mut Vec<Complaint>) {
         if !whole_file && !source.test.get(at).copied().unwrap_or(false) {
             continue;
         }
-        for (word, instead) in BANNED.iter().filter(|b| line.contains(b.0)) {
-            complaints.push(complain(source, at, format!("`{word}` in a test"), instead));
+        for (word, advice) in BANNED.iter().filter(|b| line.contains(b.0)) {
+            violations.push(violation(source, at, format!("`{word}` in a test"), advice));
         }
     }
 }
 
-fn exhaustive(source: &Source, complaints: &mut Vec<Complaint>) {
+fn no_catch_all(source: &Source, violations: &mut Vec<Violation>) {
     for (at, line) in source.production_code().lines().enumerate() {
-        if takes_all(line) {
-            complaints.push(complain(
+        if is_catch_all(line) {
+            violations.push(violation(
                 source,
                 at,
-                "a pattern for all other errors in the error table",
+                "a catch-all pattern in an error code mapping",
                 "name every variant, so that a new one must be given its Kafka code",
             ));
         }
@@ -155,64 +209,63 @@ fn exhaustive(source: &Source, complaints: &mut Vec<Complaint>) {
 }
 
 /// Whether a line begins an arm of a `match` that is `_` or only a name.
-fn takes_all(line: &str) -> bool {
+fn is_catch_all(line: &str) -> bool {
     let Some((pattern, _)) = line.trim_start().split_once(" =>") else { return false };
     let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     !["true", "false"].contains(&pattern) && pattern.chars().all(is_name)
 }
 
-fn core_purity(source: &Source, complaints: &mut Vec<Complaint>) {
-    let Some(name) = source.path.strip_prefix("crates/").and_then(|p| p.split('/').next()) else {
-        return;
-    };
-    if !dag::cores().contains(&name) || source.is_test_file() {
+fn core_purity(source: &Source, violations: &mut Vec<Violation>) {
+    if source.is_test_file()
+        || !crate_name(source).is_some_and(|it| dag::pure_crates().contains(&it))
+    {
         return;
     }
     for (at, line) in source.production_code().lines().enumerate() {
-        for (word, instead) in WORLD.iter().filter(|w| line.contains(w.0)) {
-            let allowed =
-                DOORS.iter().any(|(path, door)| source.path.starts_with(path) && door == word);
+        for (word, advice) in IMPURE_CALLS.iter().filter(|w| line.contains(w.0)) {
+            let allowed = PURITY_EXCEPTIONS
+                .iter()
+                .any(|(path, allowed)| source.path.starts_with(path) && allowed == word);
             if !allowed {
-                complaints.push(complain(source, at, format!("`{word}` in a core"), instead));
+                violations.push(violation(source, at, format!("`{word}` in a core"), advice));
             }
         }
     }
 }
 
-/// Exceptions from these rules that match nothing.
-pub(super) fn idle_exceptions(sources: &[Source], complaints: &mut Vec<Complaint>) {
-    let used = |place: &str, word: &str| {
-        let mut there = sources.iter().filter(|source| source.path.starts_with(place));
-        there.any(|source| source.production_code().contains(word))
+/// Reports exceptions that no code needs any more.
+pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violation>) {
+    let used = |location: &str, word: &str| {
+        let mut matching = sources.iter().filter(|source| source.path.starts_with(path));
+        matching.any(|source| source.production_code().contains(word))
     };
-    let doors = DOORS.iter().copied();
-    for (place, word) in doors.chain(ARGUED.map(|place| (place, "unsafe "))) {
-        if !used(place, word) {
-            complaints.push(Complaint {
-                place: place.into(),
-                what: format!("no `{word}`, though it may have it"),
-                instead: "take the exception out of xtask/src/tidy/rules.rs",
+    let exceptions = PURITY_EXCEPTIONS.iter().copied();
+    for (path, word) in exceptions.chain(UNSAFE_PATHS.map(|path| (path, "unsafe "))) {
+        if !used(path, word) {
+            violations.push(Violation {
+                location: path.into(),
+                problem: format!("the exception for `{word}` is unused"),
+                advice: "remove it from xtask/src/tidy/rules.rs",
             });
         }
     }
 }
 
-/// Where unsafe code may stand, with an argument. Tests need an allocator that counts, unsafe by its trait, and an ioctl that
-/// cuts power.
-const ARGUED: [&str; 3] =
+/// Where unsafe code is allowed. The testkit needs it for a counting allocator, and for an ioctl that simulates power loss.
+const UNSAFE_PATHS: [&str; 3] =
     ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power.rs"];
 
-fn unsafe_code(source: &Source, complaints: &mut Vec<Complaint>) {
-    if ARGUED.iter().any(|place| source.path.starts_with(place)) {
+fn unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
+    if UNSAFE_PATHS.iter().any(|path| source.path.starts_with(path)) {
         return;
     }
     for (at, line) in source.production_code().lines().enumerate() {
         if line.contains("unsafe {") || line.contains("unsafe fn") || line.contains("unsafe impl") {
-            complaints.push(complain(
+            violations.push(violation(
                 source,
                 at,
                 "unsafe outside crate `sys`",
-                "offer a safe function in `sys`, with its argument in docs/decisions",
+                "offer a safe function in `sys`, and justify it in docs/decisions",
             ));
         }
     }
@@ -222,67 +275,74 @@ fn unsafe_code(source: &Source, complaints: &mut Vec<Complaint>) {
 mod tests {
     use super::*;
 
-    fn complaints(path: &str, text: &str) -> Vec<String> {
+    const CORE: &str = "crates/log/src/a.rs";
+    const SHELL: &str = "crates/broker/src/a.rs";
+    const TEST: &str = "crates/log/tests/a.rs";
+
+    /// The violations of a file with a module comment and this body.
+    fn problems(path: &str, body: &str) -> Vec<String> {
         let mut found = Vec::new();
-        check(&Source::parse(path, text.to_string()), &mut found);
-        found.into_iter().map(|c| format!("{}: {}", c.place, c.what)).collect()
+        check(&Source::parse(path, format!("//! A file.\n{body}\n")), &mut found);
+        found.into_iter().map(|it| it.problem).collect()
     }
 
     #[test]
-    fn a_file_needs_a_head() {
-        assert_eq!(
-            complaints("crates/log/src/a.rs", "fn f() {}\n"),
-            ["crates/log/src/a.rs:1: no `//!` head"]
-        );
-        assert_eq!(
-            complaints("crates/log/src/a.rs", "//! Head.\nfn f() {}\n"),
-            Vec::<String>::new()
-        );
+    fn each_rule_reports_a_planted_violation_only_where_it_applies() {
+        let long = "fn f() {}\n".repeat(FILE_LINES_MAX);
+        let catch_all = "match x {\n    true => 1,\n    other => 2,\n}";
+        for (path, exempt_path, body, expected) in [
+            (CORE, Some(SHELL), "fn f() { Instant::now(); }", "`Instant::now` in a core"),
+            (
+                CORE,
+                Some("crates/log/src/storage/fs.rs"),
+                "fn f() { std::fs::read(p); }",
+                "in a core",
+            ),
+            (CORE, Some(SHELL), "pub fn end(&self) -> i64 {}", "`i64` in a public function"),
+            (SHELL, Some("crates/sys/src/a.rs"), "unsafe fn f() {}", "unsafe outside"),
+            (SHELL, Some("crates/config/src/table/a.rs"), &long, "601 lines"),
+            ("crates/broker/src/error_code.rs", Some(SHELL), catch_all, "catch-all"),
+            (TEST, None, "#[ignore]\nfn t() {}", "in a test"),
+            (TEST, None, "#[should_panic]\nfn t() {}", "in a test"),
+            (TEST, Some(SHELL), "fn t() { std::thread::sleep(d); }", "in a test"),
+            (TEST, Some(SHELL), "fn t() { time::sleep(d); }", "in a test"),
+            (SHELL, None, "fn f() { todo!() }", "`todo!`"),
+            (SHELL, None, concat!("// TO", "DO: later"), "comment"),
+            (SHELL, None, "/// Somebody waits.", "`Somebody` in a comment"),
+            (SHELL, None, "#[cfg(test)]\nmod tests {\n}\nfn late() {}", "code after `mod tests`"),
+        ] {
+            let found = problems(path, body);
+            assert!(matches!(&found[..], [only] if only.contains(expected)), "{body}: {found:?}");
+            assert!(exempt_path.is_none_or(|path| problems(path, body).is_empty()), "{body}");
+        }
     }
 
     #[test]
-    fn a_core_reads_no_clock_but_its_tests_may_name_one() {
-        let text = "//! Head.\nfn f() { Instant::now(); }\n#[cfg(test)]\nmod tests {\n    fn g() { Instant::now(); }\n}\n";
-        assert_eq!(
-            complaints("crates/group/src/a.rs", text),
-            ["crates/group/src/a.rs:2: `Instant::now` in a core"]
-        );
-        assert_eq!(complaints("crates/broker/src/a.rs", text), Vec::<String>::new());
+    fn conversions_identifiers_and_test_modules_are_exempt() {
+        for body in [
+            "pub fn from_wire(raw: i64) -> Self {}\nfn private(raw: i64) {}",
+            concat!("fn nobody_waits() {} // XX", "XL"),
+            "#[cfg(test)]\nmod tests {\n    fn g() { Instant::now(); }\n}",
+        ] {
+            assert!(problems(CORE, body).is_empty(), "{body}");
+        }
     }
 
     #[test]
-    fn the_storage_door_may_touch_files() {
-        let text = "//! Head.\nfn f() { std::fs::read(p); }\n";
-        assert_eq!(complaints("crates/log/src/storage/fs.rs", text), Vec::<String>::new());
-        assert_eq!(complaints("crates/log/src/log.rs", text).len(), 1);
+    fn a_missing_module_comment_is_reported() {
+        let mut found = Vec::new();
+        check(&Source::parse(CORE, "fn f() {}\n".to_owned()), &mut found);
+        assert!(matches!(&found[..], [only] if only.location == format!("{CORE}:1")));
     }
 
     #[test]
-    fn tests_neither_sleep_nor_hide() {
-        let text =
-            concat!("//! Head.\n#[test]\n#[ig", "nore]\nfn t() { std::thread::sle", "ep(d); }\n");
-        assert_eq!(complaints("crates/log/tests/a.rs", text).len(), 2);
-    }
-
-    #[test]
-    fn the_error_table_names_every_variant() {
-        let text = "//! Head.\nfn f() {\n    match x {\n        _ => 1,\n        new => 2,\n        true => 3,\n    }\n}\n";
-        assert_eq!(complaints("crates/partitions/src/error_code.rs", text).len(), 2);
-        assert_eq!(complaints("crates/broker/src/other.rs", text).len(), 0);
-    }
-
-    #[test]
-    fn marks_of_unfinished_work_are_words() {
-        assert_eq!(unfinished(concat!("// TO", "DO: later")), Some(concat!("TO", "DO")));
-        assert_eq!(unfinished(concat!("let XX", "XL = 1;")), None);
-    }
-
-    #[test]
-    fn nothing_follows_the_tests() {
-        let text = "//! Head.\n#[cfg(test)]\nmod tests {\n}\nfn late() {}\n";
-        assert_eq!(
-            complaints("crates/log/src/a.rs", text),
-            ["crates/log/src/a.rs:5: code after `mod tests`"]
-        );
+    fn an_exception_is_reported_until_it_is_used() {
+        let is_reported = |sources: &[Source]| {
+            let mut found = Vec::new();
+            unused_exceptions(sources, &mut found);
+            found.iter().any(|it| it.location == "crates/sys/")
+        };
+        let user = Source::parse("crates/sys/src/a.rs", "unsafe fn f() {}\n".to_owned());
+        assert!(is_reported(&[]) && !is_reported(&[user]));
     }
 }

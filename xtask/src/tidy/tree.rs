@@ -1,10 +1,10 @@
-//! Rules about the repository as a whole: documents that must name things, files that must not exist.
+//! Rules about the whole repository: required documentation, and forbidden files.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::Complaint;
+use super::Violation;
 use crate::dag;
 use crate::source::{self, Source};
 use crate::workspace::Workspace;
@@ -13,87 +13,87 @@ use crate::workspace::Workspace;
 pub(super) fn check(
     workspace: &Workspace,
     sources: &[Source],
-    complaints: &mut Vec<Complaint>,
+    violations: &mut Vec<Violation>,
 ) -> Result<()> {
-    crates_are_described(workspace, complaints)?;
-    dependencies_are_explained(&workspace.root, complaints)?;
-    unsafe_is_argued(&workspace.root, sources, complaints)?;
-    cores_are_watched(&workspace.root, complaints)?;
-    no_scripts(&workspace.root, complaints)?;
-    no_foreign_paths(&workspace.root, complaints)
+    crates_are_described(workspace, violations)?;
+    dependencies_are_explained(&workspace.root, violations)?;
+    unsafe_is_justified(&workspace.root, sources, violations)?;
+    cores_share_clippy_config(&workspace.root, violations)?;
+    no_scripts(&workspace.root, violations)?;
+    no_machine_paths(&workspace.root, violations)
 }
 
 fn read(root: &Path, name: &str) -> Result<String> {
     std::fs::read_to_string(root.join(name)).with_context(|| format!("cannot read {name}"))
 }
 
-fn crates_are_described(workspace: &Workspace, complaints: &mut Vec<Complaint>) -> Result<()> {
+fn crates_are_described(workspace: &Workspace, violations: &mut Vec<Violation>) -> Result<()> {
     let architecture = read(&workspace.root, "docs/architecture.md")?;
     let words: Vec<&str> =
         architecture.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').collect();
     for package in &workspace.packages {
         if !words.contains(&package.short.as_str()) {
-            complaints.push(Complaint {
-                place: "docs/architecture.md".into(),
-                what: format!("crate `{}` is missing", package.short),
-                instead: "say what it is and where it stands",
+            violations.push(Violation {
+                location: "docs/architecture.md".into(),
+                problem: format!("crate `{}` is missing", package.short),
+                advice: "add it to its layer",
             });
         }
         if package.published && !package.folder.join("README.md").is_file() {
-            complaints.push(Complaint {
-                place: package.folder.display().to_string(),
-                what: "no README.md".into(),
-                instead: "show its use in 20 compiled lines, or set publish = false",
+            violations.push(Violation {
+                location: package.folder.display().to_string(),
+                problem: "no README.md".into(),
+                advice: "add one with an example, or set publish = false",
             });
         }
     }
     Ok(())
 }
 
-/// Names in `[workspace.dependencies]` and of crates that declare an outside crate themselves.
-fn dependencies_are_explained(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> {
+/// Every external crate in `[workspace.dependencies]` needs a row.
+fn dependencies_are_explained(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let page = read(root, "docs/decisions/dependencies.md")?;
-    for name in outside_crates(&read(root, "Cargo.toml")?) {
+    for name in external_crates(&read(root, "Cargo.toml")?) {
         if !page.contains(&format!("| `{name}` |")) {
-            complaints.push(Complaint {
-                place: "docs/decisions/dependencies.md".into(),
-                what: format!("outside crate `{name}` has no line"),
-                instead: "say what it is for, who keeps it and what it costs",
+            violations.push(Violation {
+                location: "docs/decisions/dependencies.md".into(),
+                problem: format!("external crate `{name}` has no row"),
+                advice: "state its purpose, its maintainer and its cost",
             });
         }
     }
     Ok(())
 }
 
-fn outside_crates(manifest: &str) -> Vec<String> {
+fn external_crates(manifest: &str) -> Vec<String> {
     let section = manifest.split("[workspace.dependencies]").nth(1).unwrap_or_default();
     let section = section.split("\n[").next().unwrap_or_default();
     let names = section.lines().filter_map(|l| l.split_once(" =")).map(|(name, _)| name.trim());
     names.filter(|n| !n.starts_with("ottla-") && !n.starts_with('#')).map(String::from).collect()
 }
 
-/// Clippy reads the nearest `clippy.toml` only, so each core has the whole of it.
-fn cores_are_watched(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> {
+/// Clippy reads the nearest `clippy.toml` only, so each core needs a complete copy.
+fn cores_share_clippy_config(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let path = |core: &str| format!("crates/{core}/clippy.toml");
-    let cores = dag::cores();
+    let cores = dag::pure_crates();
     let Some((first, others)) = cores.split_first() else { return Ok(()) };
     let expected = read(root, &path(first))?;
     for core in others {
         if std::fs::read_to_string(root.join(path(core))).ok().as_ref() != Some(&expected) {
-            complaints.push(Complaint {
-                place: path(core),
-                what: format!("it differs from the one of `{first}`"),
-                instead: "forbid the same in every core",
+            violations.push(Violation {
+                location: path(core),
+                problem: format!("it differs from the copy in `{first}`"),
+                advice: "make all copies identical",
             });
         }
     }
     Ok(())
 }
 
-fn unsafe_is_argued(
+fn unsafe_is_justified(
     root: &Path,
     sources: &[Source],
-    complaints: &mut Vec<Complaint>,
+    violations: &mut Vec<Violation>,
 ) -> Result<()> {
     let pages = source::files(root, ".md")?;
     let decisions: Vec<String> = pages
@@ -104,35 +104,35 @@ fn unsafe_is_argued(
     for source in sources {
         let code: String = source.code.iter().collect();
         if code.contains("unsafe {") && !decisions.iter().any(|d| d.contains(&source.path)) {
-            complaints.push(Complaint {
-                place: source.path.clone(),
-                what: "unsafe without a decision page".into(),
-                instead: "argue in docs/decisions why it is needed and why it is sound",
+            violations.push(Violation {
+                location: source.path.clone(),
+                problem: "unsafe without a decision page".into(),
+                advice: "explain in docs/decisions why it is needed and why it is sound",
             });
         }
     }
     Ok(())
 }
 
-fn no_scripts(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> {
+fn no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     for ending in [".sh", ".bash", ".py", "Makefile"] {
         for path in source::files(root, ending)? {
-            // A foreign client can only be driven in its own language.
+            // A third-party client can only be driven in its own language.
             if path.starts_with("crates/conformance/clients") {
                 continue;
             }
-            complaints.push(Complaint {
-                place: path.display().to_string(),
-                what: "a script beside xtask".into(),
-                instead: "make it a command of `cargo xtask`, so that it runs wherever cargo does",
+            violations.push(Violation {
+                location: path.display().to_string(),
+                problem: "a script outside xtask".into(),
+                advice: "make it a command of `cargo xtask`, so that it runs wherever cargo does",
             });
         }
     }
     Ok(())
 }
 
-/// Paths of one machine in files that all readers get.
-fn no_foreign_paths(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> {
+/// Rejects absolute paths from a developer's machine.
+fn no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     // Spelled in halves so that this file does not find itself.
     const HOMES: [&str; 3] = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
     for ending in [".rs", ".md", ".toml", ".java", ".xml", ".txt", ".py", ".go", ".mjs"] {
@@ -140,10 +140,10 @@ fn no_foreign_paths(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> 
             let Ok(text) = std::fs::read_to_string(root.join(&path)) else { continue };
             for (at, line) in text.lines().enumerate() {
                 if HOMES.iter().any(|h| line.contains(h)) {
-                    complaints.push(Complaint {
-                        place: format!("{}:{}", path.display(), at + 1),
-                        what: "a path of one machine".into(),
-                        instead: "name a path inside the repository",
+                    violations.push(Violation {
+                        location: format!("{}:{}", path.display(), at + 1),
+                        problem: "a machine-specific path".into(),
+                        advice: "name a path inside the repository",
                     });
                 }
             }
@@ -154,11 +154,59 @@ fn no_foreign_paths(root: &Path, complaints: &mut Vec<Complaint>) -> Result<()> 
 
 #[cfg(test)]
 mod tests {
+    use ottla_testkit::Folder;
+
     use super::*;
+    use crate::workspace::Package;
+
+    /// The violations of a small valid repository, after one file is written or, without content, removed.
+    fn problems(path: &str, content: Option<&str>) -> Result<Vec<String>> {
+        let dir = Folder::new("tidy")?;
+        let root = dir.path();
+        let write = |path: &str, content: &str| {
+            std::fs::create_dir_all(root.join(path).parent().unwrap_or(root))?;
+            std::fs::write(root.join(path), content)
+        };
+        write(
+            "Cargo.toml",
+            "[workspace.dependencies]\nottla-log = {}\n# a = b\nbytes = \"1\"\n[lints]\nx = 1",
+        )?;
+        write("docs/architecture.md", "`log`")?;
+        write("docs/decisions/dependencies.md", "| `bytes` |")?;
+        write("crates/log/README.md", "")?;
+        dag::pure_crates()
+            .iter()
+            .try_for_each(|it| write(&format!("crates/{it}/clippy.toml"), ""))?;
+        content.map_or_else(|| std::fs::remove_file(root.join(path)), |it| write(path, it))?;
+        let log = Package {
+            short: "log".into(),
+            name: "ottla-log".into(),
+            folder: root.join("crates/log"),
+            published: true,
+            dependencies: Vec::new(),
+        };
+        let workspace =
+            Workspace { root: root.into(), target: root.join("target"), packages: vec![log] };
+        let mut found = Vec::new();
+        check(&workspace, &source::sources(root)?, &mut found)?;
+        Ok(found.into_iter().map(|it| it.problem).collect())
+    }
 
     #[test]
-    fn outside_crates_are_read_from_the_manifest() {
-        let manifest = "[workspace.dependencies]\nottla-log = { path = \"x\" }\n# note\nbytes = \"1\"\n\n[workspace.lints]\nx = \"deny\"\n";
-        assert_eq!(outside_crates(manifest), ["bytes"]);
+    fn each_rule_reports_a_planted_violation() -> Result<()> {
+        assert!(problems("crates/conformance/clients/a.py", Some(""))?.is_empty());
+        for (path, content, expected) in [
+            ("docs/architecture.md", Some("a catalog"), "crate `log` is missing"),
+            ("crates/log/README.md", None, "no README.md"),
+            ("docs/decisions/dependencies.md", Some(""), "`bytes` has no row"),
+            ("crates/txn/clippy.toml", Some("x = 1"), "it differs"),
+            ("crates/sys/src/a.rs", Some("fn f() { unsafe { g() } }"), "without a decision page"),
+            ("build.sh", Some(""), "a script"),
+            ("docs/a.md", Some(concat!("/ho", "me/ada")), "machine-specific"),
+        ] {
+            let found = problems(path, content)?;
+            assert!(matches!(&found[..], [only] if only.contains(expected)), "{path}: {found:?}");
+        }
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
-//! The public items of a release as a program that uses each of them, one a line, made from rustdoc's JSON.
+//! Generates a program from rustdoc's JSON that uses every public item of a release, one per line.
 //!
-//! So the compiler judges whether they still work, and an alias or a re-export counts as it does for users. Not covered: new
-//! methods that a trait requires, and functions that need types of other projects in their bounds.
+//! The compiler then checks that the items still work, so aliases and re-exports are accepted just as they are in user
+//! code. Not covered: new required trait methods, and functions whose bounds need third-party types.
 
 mod syntax;
 
@@ -14,16 +14,16 @@ use serde_json::Value;
 use self::syntax::{Syntax, all, kind, text};
 use crate::{dag, process};
 
-/// The lines for the embeddable crates of the workspace at `source`.
+/// Generates the lines for the embeddable crates of the workspace at `source`.
 pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
     let names = std::fs::read_dir(source.join("crates"))?
         .flatten()
         .filter_map(|entry| entry.file_name().into_string().ok());
-    let names: BTreeSet<String> = names.filter(|name| dag::is_layer_for_others(name)).collect();
+    let names: BTreeSet<String> = names.filter(|name| dag::is_embeddable(name)).collect();
     let mut doc =
         process::cargo(source, &["doc", "--locked", "--no-deps", "--lib", "--target-dir"]);
     doc.arg(target).args(names.iter().map(|name| format!("--package=ottla-{name}")));
-    // The format is unstable, but fixed by the revision's rust-toolchain.toml.
+    // The JSON format is unstable, but pinned by the revision's rust-toolchain.toml.
     process::run(
         doc.env("RUSTC_BOOTSTRAP", "1")
             .env("RUSTDOCFLAGS", "-Zunstable-options --output-format json"),
@@ -54,7 +54,7 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
     Ok(lines.into_iter().map(|(_, line)| line).collect())
 }
 
-/// Collects the paths below a module, with the ids of their items.
+/// Collects the paths under a module, with the ids of their items.
 fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, String)>) {
     for id in all(&json["index"][module.to_string()]["inner"]["module"]["items"]) {
         let item = &json["index"][id.to_string()];
@@ -92,7 +92,7 @@ fn item(mut syntax: Syntax<'_>, item: &Value) -> Vec<String> {
                     };
                     lines.extend(members.filter_map(of));
                 } else if syntax.own == path && is_promised(one) {
-                    // A bound cannot leave a lifetime out.
+                    // A lifetime cannot be elided in a bound.
                     let named = |name: String| name.replace('&', "&'static ");
                     let named = |name| named(name).replace("'static '", "'");
                     traits.extend(syntax.path(&one["trait"]).map(named));
@@ -119,7 +119,8 @@ fn item(mut syntax: Syntax<'_>, item: &Value) -> Vec<String> {
     }
 }
 
-/// Of what the compiler adds to a type, only `Send` and `Sync` count.
+/// Whether a trait implementation is part of the public API. Of the compiler-generated ones, only `Send` and `Sync`
+/// are.
 fn is_promised(implementation: &Value) -> bool {
     let name = text(&implementation["trait"]["path"]);
     let is_added = implementation["is_synthetic"] == true || name.starts_with("Structural");
@@ -128,7 +129,7 @@ fn is_promised(implementation: &Value) -> bool {
     is_plain && (!is_added || ["Send", "Sync"].contains(&name))
 }
 
-/// Calls a function or reads a constant, with all types written out.
+/// Generates code that calls a function or reads a constant, with explicit types.
 fn member(syntax: &Syntax<'_>, path: &str, item: &Value, outer: &[&Value]) -> Option<String> {
     let (what, inner) = kind(&item["inner"]);
     let (generics, bounds) = syntax.generics(&[outer, &[&inner["generics"]]].concat())?;
@@ -156,7 +157,7 @@ fn member(syntax: &Syntax<'_>, path: &str, item: &Value, outer: &[&Value]) -> Op
     ))
 }
 
-/// Takes a struct or each variant apart, and matches all of it if users may.
+/// Generates code that destructures a struct or each enum variant, plus an exhaustive match if user code can write one.
 fn shapes(syntax: &Syntax<'_>, item: &Value) -> Option<Vec<String>> {
     let (path, (what, inner)) = (&syntax.own, kind(&item["inner"]));
     let (generics, bounds) = syntax.generics(&[&inner["generics"]])?;
