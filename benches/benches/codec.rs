@@ -1,7 +1,7 @@
-//! The two messages that carry the load: decoding Produce and Fetch requests, encoding an answer.
+//! Benchmarks of the hot-path messages: decoding Produce and Fetch requests, and encoding a Fetch response.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot be set up has nothing to measure")]
-#![allow(missing_docs, reason = "criterion's macros make public items")]
+#![allow(clippy::unwrap_used, reason = "a benchmark should panic if its setup fails")]
+#![allow(missing_docs, reason = "criterion's macros generate public items")]
 
 use std::hint::black_box;
 
@@ -68,7 +68,7 @@ fn encode(criterion: &mut Criterion) {
         .into(),
         ..FetchResponse::default()
     };
-    // Its time must not depend on the size of the records: they are not copied.
+    // The encoding time must not depend on the size of the records, because they are not copied.
     group.bench_function("fetch, one batch of 1 MiB", |bencher| {
         bencher.iter(|| black_box(encode_to_parts(&response, FETCH).unwrap()));
     });

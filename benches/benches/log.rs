@@ -1,8 +1,8 @@
-//! The log alone, on the disk of the temporary folder: checking and appending, planning a read,
-//! and what recovery reads after a crash. Nothing is synced, so that the figures are the code's.
+//! Benchmarks of the log in isolation, in the temporary directory: validating and appending, planning a read, and crash
+//! recovery. Nothing is fsynced, so the results measure the code rather than the disk.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot be set up has nothing to measure")]
-#![allow(missing_docs, reason = "criterion's macros make public items")]
+#![allow(clippy::unwrap_used, reason = "a benchmark should panic if its setup fails")]
+#![allow(missing_docs, reason = "criterion's macros generate public items")]
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use ottla_types::{LeaderEpoch, Offset, TopicPartition, WallTime};
 const NOW: WallTime = WallTime::from_millis(1);
 const RECOVERED_BYTES: usize = 16 << 20;
 
-/// A temporary folder, removed on drop.
+/// A temporary directory, removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -30,7 +30,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // The system cleans its temporary folder if this fails.
+        // If this fails, the OS cleans up the temporary directory eventually.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -98,7 +98,7 @@ fn read(criterion: &mut Criterion) {
     group.bench_function("1 MiB anywhere", |bencher| {
         let mut from = 1;
         bencher.iter(|| {
-            // A step that visits every part of the log, in no order that a cursor could follow.
+            // This stride covers the whole log, in an order that defeats the read cursor.
             from = (from + 7_919) % end.0;
             black_box(log.read(Offset(from), 1 << 20, end, true).unwrap());
         });
@@ -130,7 +130,7 @@ fn recovery(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Opens a log that was not closed, with recovery point 0, so that recovery checks all of it.
+/// Opens a log as after an unclean shutdown, with recovery point 0, so that recovery validates all of it.
 fn open(dir: &Path) -> UnrecoveredLog<FsStorage> {
     let info = OpenInfo {
         partition: partition(),

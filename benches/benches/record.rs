@@ -1,7 +1,7 @@
-//! Record batches: checksum, walking records, building, and each codec both ways.
+//! Benchmarks of record batches: checksums, iteration, building, and compression and decompression with each codec.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot be set up has nothing to measure")]
-#![allow(missing_docs, reason = "criterion's macros make public items")]
+#![allow(clippy::unwrap_used, reason = "a benchmark should panic if its setup fails")]
+#![allow(missing_docs, reason = "criterion's macros generate public items")]
 
 use std::hint::black_box;
 
@@ -35,7 +35,7 @@ fn read(criterion: &mut Criterion) {
 
 fn codecs(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record codec");
-    // Text that repeats itself here and there, like JSON does.
+    // Partly repetitive data, similar to JSON.
     let value: Vec<u8> = (0..1024_u32)
         .map(|at| if at % 16 < 12 { b'a' } else { at.wrapping_mul(31).to_be_bytes()[3] })
         .collect();

@@ -1,25 +1,26 @@
-//! Shared pieces of the benchmarks: record batches as a producer sends them.
+//! Shared benchmark helpers that build record batches as a producer sends them.
 //!
-//! `benches/` has the benchmarks of single layers, `src/bin/load` the load generator for whole brokers; `cargo xtask
-//! bench` runs both. Raw data of comparisons is in `runs/`.
+//! `benches/` contains the benchmarks of individual layers, and `src/bin/load` the load generator for entire brokers;
+//! `cargo xtask bench` runs both. The raw data of the comparisons is in `runs/`.
 
 use bytes::Bytes;
 
-/// An uncompressed batch of `records` records, each with a value of `value` bytes and no key.
+/// Builds an uncompressed batch of `records` records, each with a value of `value` bytes and no key.
 ///
 /// # Panics
-/// If no batch can hold that.
+/// If the records do not fit in one batch.
 pub fn batch(records: usize, value: usize) -> Bytes {
-    ottla_conformance::load::batch(&vec![b'x'; value], records).expect("a batch of a sensible size")
+    ottla_conformance::load::batch(&vec![b'x'; value], records)
+        .expect("the records fit in one batch")
 }
 
-/// As [`batch`], with as many records as about `bytes` bytes hold.
+/// Like [`batch`], with as many records as fit in about `bytes` bytes.
 ///
 /// # Panics
-/// If no batch can hold that.
+/// If the records do not fit in one batch.
 pub fn batch_of(bytes: usize, value: usize) -> Bytes {
     batch((bytes / (value + RECORD_OVERHEAD)).max(1), value)
 }
 
-// Length, attributes, two deltas, no key, value length, no headers.
+// Length, attributes, timestamp and offset deltas, null key, value length and header count.
 const RECORD_OVERHEAD: usize = 8;

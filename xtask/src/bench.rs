@@ -1,8 +1,9 @@
-//! `cargo xtask bench`: measurements, one command each.
+//! `cargo xtask bench`: one subcommand per benchmark.
 //!
-//! Without an argument it runs the criterion benchmarks of single layers; `footprint` measures an idle node; `log`
-//! measures the segment log alone; `floor`, `compare`, `tails`, `partitions`, `joins`, `queues`, `cluster` and `transactions`
-//! compare Ottla with Apache Kafka; `overload` sends more than a node can take. Raw data goes to benches/runs.
+//! Without an argument it runs the criterion benchmarks of individual layers. `footprint` measures an idle node, and
+//! `log` the segment log in isolation. `floor`, `compare`, `tails`, `partitions`, `joins`, `queues`, `cluster` and
+//! `transactions` compare Ottla with Apache Kafka. `overload` drives a node beyond its capacity. Raw data is written to
+//! benches/runs.
 
 mod cluster;
 mod compare;
@@ -23,7 +24,7 @@ use anyhow::Result;
 
 use crate::{process, workspace};
 
-/// Which measurement.
+/// Selects the benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -32,31 +33,31 @@ pub(crate) struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum What {
-    /// Ready time, resident memory and idle CPU of an empty node.
+    /// Measure the startup time, resident memory and idle CPU usage of an empty node.
     Footprint,
-    /// Ottla beside Apache Kafka, interleaved, both durability modes.
+    /// Compare Ottla with Apache Kafka in interleaved runs, in both durability modes.
     Compare(compare::Arguments),
-    /// The scenarios of benches/scenarios on Ottla, Apache Kafka and a program that only stores; makes docs/comparison.html.
+    /// Run benches/scenarios against Ottla, Apache Kafka and a store-only baseline; generates docs/comparison.html.
     Floor(floor::Arguments),
-    /// Latency percentiles at a moderate load and memory of idle connections, beside Apache Kafka.
+    /// Compare latency percentiles under moderate load, and the memory usage of idle connections, with Apache Kafka.
     Tails(tails::Arguments),
-    /// Memory, open files and restart of a node with many idle partitions, beside Apache Kafka.
+    /// Compare memory usage, open files and restart time of a node with many idle partitions with Apache Kafka.
     Partitions(partitions::Arguments),
-    /// Three times the load that a node can take, in 512 MiB, and connections that make no progress.
+    /// Drive a node limited to 512 MiB at three times its capacity, and with stalled connections.
     Overload(overload::Arguments),
-    /// The segment log alone, beside raw file calls, other embeddable stores and Kafka's cleaner.
+    /// Compare the segment log with raw file I/O, other embedded stores and Kafka's log cleaner.
     Log(log::Arguments),
-    /// Three nodes beside three of Apache Kafka: latency, CPU, faults, many partitions.
+    /// Compare a three-node cluster with Apache Kafka's: latency, CPU usage, faults, many partitions.
     Cluster(cluster::Arguments),
-    /// Ten new members share 900 partitions, in both group protocols, beside Apache Kafka.
+    /// Compare rebalancing with Apache Kafka: ten new members and 900 partitions, in both group protocols.
     Joins(joins::Arguments),
-    /// Share groups of 1, 8 and 64 members on one partition, beside Apache Kafka.
+    /// Compare share groups of 1, 8 and 64 members on one partition with Apache Kafka.
     Queues(queues::Arguments),
-    /// What transactions cost, beside Apache Kafka.
+    /// Compare the overhead of transactions with Apache Kafka.
     Transactions(transactions::Arguments),
 }
 
-/// Runs the chosen measurement.
+/// Runs the selected benchmark.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     match &arguments.what {

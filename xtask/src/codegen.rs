@@ -1,8 +1,8 @@
-//! `cargo xtask codegen`: writes the Rust of every message and record from the schema tables.
+//! `cargo xtask codegen`: generates the Rust code for every message and record from the schema tables.
 //!
-//! Each crate owns the tables in its `schemas` folder and gets its code in `src/generated`, which
-//! is committed; `--check` fails when it is stale. The emitter is in [`emit`] and [`rust`], the reader of the
-//! tables in crate `schema`, the lists over all messages (API keys, record ids) in [`lists`].
+//! Each crate keeps its tables in `schemas` and the generated code in `src/generated`, which is committed; `--check`
+//! fails if that code is stale. [`emit`] and [`rust`] emit the code, the `schema` crate parses the tables, and
+//! [`lists`] generates the enumerations of all messages (API keys, record ids).
 
 mod emit;
 mod fields;
@@ -19,7 +19,7 @@ use anyhow::{Context as _, Result, bail};
 
 use ottla_schema::Message;
 
-/// Crate, its tables, and the list that goes with them.
+/// Each crate with its schema tables and the generator of its message list, if any.
 const TARGETS: &[(&str, &[&str], Option<lists::List>)] = &[
     ("protocol", &["rpc.schema", "data.schema"], Some(lists::api_keys)),
     ("metadata", &["metadata.schema"], Some(lists::metadata_records)),
@@ -30,7 +30,7 @@ const TARGETS: &[(&str, &[&str], Option<lists::List>)] = &[
     ("log", &["storage.schema"], None),
 ];
 
-/// Writes all generated code, or with `check` only compares it.
+/// Writes all generated code or, with `check`, only verifies that it is up to date.
 pub(crate) fn run(check: bool) -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut stale = Vec::new();
@@ -57,7 +57,7 @@ pub(crate) fn run(check: bool) -> Result<()> {
     bail!("stale generated code, run `cargo xtask codegen`:\n  {}", stale.join("\n  "))
 }
 
-/// Returns the names of the files with their formatted contents.
+/// Returns the formatted contents of each file, by file name.
 fn generate(messages: &[Message], list: Option<lists::List>) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     let mut root = String::from(
@@ -90,12 +90,12 @@ fn format(text: &str) -> Result<String> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .context("rustfmt is needed: rustup component add rustfmt")?;
-    // rustfmt reads all of its input before it writes.
+        .context("failed to start rustfmt; run `rustup component add rustfmt`")?;
+    // This cannot deadlock: rustfmt reads all its input before it writes anything.
     child.stdin.take().context("stdin")?.write_all(text.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("rustfmt refused generated code:\n{text}");
+        bail!("rustfmt rejected the generated code:\n{text}");
     }
     Ok(String::from_utf8(output.stdout)?)
 }
@@ -128,7 +128,7 @@ fn compare(out: &Path, files: &BTreeMap<String, String>) -> Vec<String> {
     stale.extend(
         present
             .filter(|entry| !files.contains_key(&*entry.file_name().to_string_lossy()))
-            .map(|entry| format!("{} (left over)", entry.path().display())),
+            .map(|entry| format!("{} (no longer generated)", entry.path().display())),
     );
     stale
 }

@@ -1,6 +1,6 @@
-//! `cargo xtask codestat`: measures the shape of the sources, with one method for ratchets and reviews.
+//! `cargo xtask codestat`: prints source code statistics.
 //!
-//! A heuristic: treat differences under a tenth as equal.
+//! The numbers are heuristic: ignore differences below 10%.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use anyhow::Result;
 use crate::source::{self, Source};
 use crate::workspace;
 
-/// What to measure.
+/// Options of `cargo xtask codestat`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Only files below these folders; each crate and the whole if none is given.
+    /// Count only files under these directories; by default, report each crate and the total.
     prefixes: Vec<String>,
 }
 
-/// Prints a table of all measures.
+/// Prints a table of all statistics.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let sources = source::sources(&workspace::root())?;
     let mut groups: BTreeMap<String, Vec<&Source>> = BTreeMap::new();
@@ -180,7 +180,7 @@ fn quantile(sorted: &[usize], percent: usize) -> usize {
     sorted.get(at).copied().unwrap_or(0)
 }
 
-/// `part / whole` with some decimals, in whole numbers so that no float rounding shows.
+/// Formats `part / whole` with `decimals` decimal places, using integer arithmetic to avoid float rounding errors.
 fn ratio(part: usize, whole: usize, decimals: u32) -> String {
     let scale = 10_usize.pow(decimals);
     let scaled = (part * scale + whole / 2) / whole.max(1);

@@ -1,5 +1,5 @@
-//! `cargo xtask conformance` and `cargo xtask fuzz`: tests with foreign clients and with hostile bytes, as long as
-//! wanted.
+//! `cargo xtask conformance` and `cargo xtask fuzz`: runs of configurable length with third-party clients and malformed
+//! input.
 
 use anyhow::{Context, Result, bail};
 
@@ -8,52 +8,52 @@ use crate::summary::Summary;
 use crate::test::{self, Built, Program};
 use crate::workspace::{self, Workspace};
 
-/// Which clients and how long.
+/// Options of `cargo xtask conformance`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Only this peer's tests: `java`, `kcat`, or a language of the matrix.
+    /// Run only this peer's tests: `java`, `kcat`, or a language from the client matrix.
     #[arg(long)]
     peer: Option<String>,
-    /// Only test programs with this in their name, for example `groups`.
+    /// Run only test programs whose name contains this, for example `groups`.
     #[arg(long)]
     only: Option<String>,
-    /// Run the tests against Apache Kafka instead, to see that they are right.
+    /// Run the tests against Apache Kafka instead, to validate the tests themselves.
     #[arg(long)]
     against_kafka: bool,
     /// Run the tests against three nodes with three replicas of every partition.
     #[arg(long)]
     cluster: bool,
-    /// How often the crash test kills the node.
+    /// Number of times that the crash test kills the node.
     #[arg(long)]
     kills: Option<u32>,
 }
 
-/// How much to mutate.
+/// Options of `cargo xtask fuzz`.
 #[derive(clap::Args)]
 pub(crate) struct FuzzArguments {
-    /// Frames sent over the socket of a real node.
+    /// Number of frames to send to a real node over a socket.
     #[arg(long, default_value_t = 100_000)]
     frames: u32,
-    /// Mutated inputs for each decoder.
+    /// Number of mutated inputs per decoder.
     #[arg(long, default_value_t = 1_000_000)]
     cases: u32,
-    /// Seed of the frames and inputs.
+    /// Seed for the frames and inputs.
     #[arg(long)]
     seed: Option<u64>,
 }
 
-/// The variable that selects the tested broker.
+/// The environment variable that selects the broker under test.
 const TARGET: &str = "OTTLA_CONFORMANCE_TARGET";
 
-/// Variables that the test programs read.
+/// Environment variables for the test programs.
 type Environment = Vec<(&'static str, String)>;
 
-/// Makes the tests run against three nodes.
+/// Returns the environment variable that makes the tests run against three nodes.
 pub(crate) fn cluster() -> (&'static str, String) {
     (TARGET, "cluster".to_string())
 }
 
-/// Runs the chosen conformance tests.
+/// Runs the selected conformance tests.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(name) = &arguments.peer {
         peers::require(&workspace::load()?, name)?;
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     prepared.verdict(&summary)
 }
 
-/// Mutates frames over a socket and inputs of every decoder.
+/// Fuzzes a node over a socket, and every decoder directly.
 pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
     let mut environment: Environment = vec![
         ("OTTLA_FRAMES", arguments.frames.to_string()),
@@ -82,7 +82,7 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
         prepared.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
     }
     if 0 < arguments.cases {
-        // Only the tests with damaged bytes: the others use the variable for the number of cases in another way.
+        // Only the tests with corrupt input, because the others interpret `OTTLA_CASES` differently.
         prepared.run(&mut summary, &environment, "damaged", |p| p.name.ends_with(" generated"));
     }
     prepared.verdict(&summary)
@@ -119,7 +119,7 @@ fn wanted(arguments: &Arguments, program: &str) -> bool {
     by_peer && arguments.only.as_ref().is_none_or(|only| program.contains(only.as_str()))
 }
 
-/// The available peers, and our test programs and server, built.
+/// The status of the peers, and the compiled test programs and server.
 struct Prepared {
     workspace: Workspace,
     found: Vec<(&'static Peer, Status)>,
@@ -130,7 +130,7 @@ impl Prepared {
     fn new(packages: &[&str]) -> Result<Self> {
         let workspace = workspace::load()?;
         let found = peers::prepare_all(&workspace);
-        // A missing peer is skipped, a wrong one is an error.
+        // A missing peer is skipped; a checksum mismatch is an error.
         peers::verdict(&found, false).with_context(|| peers::table(&found))?;
         let built = test::build(&workspace, packages)?;
         Ok(Self { workspace, found, built })
@@ -151,7 +151,7 @@ impl Prepared {
     fn verdict(&self, summary: &Summary) -> Result<()> {
         println!("\n{}\n\n{}", peers::table(&self.found), summary.render());
         match summary.totals() {
-            (0, 0) => bail!("no test program was chosen"),
+            (0, 0) => bail!("no test program matches the selection"),
             (_, 0) => Ok(()),
             (_, failed) => bail!("{failed} tests failed"),
         }

@@ -1,22 +1,22 @@
-//! `cargo xtask crash`: the segment log's crash test on more disks than the tests look at.
+//! `cargo xtask crash`: runs the segment log's crash test on more disk images than the regular tests do.
 
 use anyhow::Result;
 
 use crate::process;
 use crate::workspace;
 
-/// How much to try.
+/// Options of `cargo xtask crash`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Disk images to recover after a power cut; each workload is cut at all its steps.
+    /// Number of disk images to recover after a power failure; each workload is interrupted at every step.
     #[arg(long, default_value_t = 2_000_000)]
     images: u64,
-    /// Seed of the first workload; those after it follow.
+    /// Seed of the first workload; later workloads use the following seeds.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// Runs random workloads with a power cut at every step; a failure prints how to repeat it.
+/// Runs random workloads with a power failure at every step. A failure prints how to reproduce it.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let test = "crash::power_may_go_at_every_step_of_random_workloads";

@@ -1,5 +1,6 @@
-//! `cargo xtask dist`: what people download. For each processor an archive, a Debian package and a container image, and
-//! one Helm chart. Their files are in `packaging/`; docs/decisions/old-glibc.md says how the binary is linked.
+//! `cargo xtask dist`: builds the release artifacts: an archive, a Debian package and a container image per
+//! architecture, and one Helm chart. Their sources are in `packaging/`; docs/decisions/old-glibc.md explains how the
+//! binary is linked.
 
 mod debian;
 mod image;
@@ -15,21 +16,21 @@ use crate::workspace::{self, Workspace};
 use crate::{peers, process};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The oldest that Rust supports: of 2012, as in RHEL 7.
+/// The oldest glibc that Rust supports, released in 2012 and used by RHEL 7.
 const GLIBC: &str = "2.17";
 /// A guard against unnoticed growth; the goal in docs/benchmarks.md is lower.
 const BINARY_MAX: u64 = 30 << 20;
 
-/// For what, and where to.
+/// Options of `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Also for this processor, beside this machine's; it needs its `rustup target add`.
+    /// Also build for this architecture, in addition to the host's; requires `rustup target add`.
     #[arg(long, value_enum)]
     also: Option<Processor>,
-    /// Pack this binary instead of building one; may be given for each processor.
+    /// Package this binary instead of building one; may be given once per architecture.
     #[arg(long, value_name = "FILE")]
     binary: Vec<PathBuf>,
-    /// Folder for the packages; `packages` in the target folder by default.
+    /// Directory for the packages; `packages` in the target directory by default.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -43,7 +44,7 @@ enum Processor {
 impl Processor {
     const OWN: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
-    /// Its names for Debian and OCI, and for Rust.
+    /// Returns the architecture's Debian and OCI name, and its Rust target triple.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Amd64 => ("amd64", "x86_64-unknown-linux-gnu"),
@@ -51,28 +52,28 @@ impl Processor {
         }
     }
 
-    /// By `e_machine` in the header of ELF.
+    /// Reads the architecture from `e_machine` in the ELF header.
     fn of(binary: &Path) -> Result<Self> {
         match std::fs::read(binary).with_context(|| binary.display().to_string())?.get(18) {
             Some(62) => Ok(Self::Amd64),
             Some(183) => Ok(Self::Arm64),
-            _ => anyhow::bail!("{} is no program for Linux on amd64 or arm64", binary.display()),
+            _ => anyhow::bail!("{} is not a Linux binary for amd64 or arm64", binary.display()),
         }
     }
 }
 
-/// What all packages of one processor are made of.
+/// The contents shared by all packages for one architecture.
 struct Contents<'a> {
     processor: &'static str,
     binary: &'a Path,
-    /// Manual pages, completions and licence, as below `/usr/share`.
+    /// Man pages, shell completions and the licence, laid out as under `/usr/share`.
     share: &'a Path,
-    /// Such as `kafka-topics.sh`.
+    /// The names of Kafka's tools, such as `kafka-topics.sh`.
     tools: &'a [String],
 }
 
 impl Contents<'_> {
-    /// Puts `bin`, `share` and the links of Kafka's tools below `prefix`.
+    /// Installs `bin`, `share` and the symlinks for Kafka's tools under `prefix`.
     fn install(&self, tree: &Tree, prefix: &str) -> Result<()> {
         tree.copy(self.binary, &format!("{prefix}/bin/ottla"))?;
         tree.copy(self.share, &format!("{prefix}/share"))?;
@@ -82,7 +83,7 @@ impl Contents<'_> {
     }
 }
 
-/// Builds and packs, and prints the files.
+/// Builds the packages and prints their paths.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let mut binaries = arguments
@@ -102,14 +103,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let own = &binaries
         .iter()
         .find(|(processor, _)| *processor == Processor::OWN)
-        .context("no binary")?
+        .context("no binary for the host architecture")?
         .1;
     let (share, tools) = (share(own)?, tools(own)?);
     let mut files = vec![chart(&out)?];
     for (processor, binary) in &binaries {
         let contents =
             Contents { processor: processor.names().0, binary, share: share.root(), tools: &tools };
-        eprintln!("packing for {}", contents.processor);
+        eprintln!("packaging for {}", contents.processor);
         let base = peers::image_base(&workspace, contents.processor)?;
         files.extend([
             archive(&contents, &out)?,
@@ -135,7 +136,7 @@ fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
     ]))?;
     ensure!(
         Path::new(libraries.trim()).is_dir(),
-        "Rust's library for {target} is missing: rustup target add {target}"
+        "the Rust standard library for {target} is missing; run `rustup target add {target}`"
     );
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(
@@ -145,19 +146,19 @@ fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
         &workspace.root,
         &["zigbuild", "--locked", "--profile=dist", "--package=ottla-server"],
     );
-    // OpenSSL has AVX-512 functions that it selects at run time. Zig turns off the registers for them; this allows those
-    // registers, and no instruction elsewhere.
+    // OpenSSL selects AVX-512 functions at run time, but Zig disables the registers that they need. This flag enables
+    // those registers without enabling the instructions elsewhere.
     cargo.env("CFLAGS_x86_64_unknown_linux_gnu", "-mevex512");
     process::run(cargo.arg(format!("--target={target}.{GLIBC}")).env("PATH", path))?;
     let binary = workspace.target.join(target).join("dist/ottla");
     let bytes = binary.metadata()?.len();
     ensure!(
         bytes <= BINARY_MAX,
-        "{} has {bytes} bytes, and may have {BINARY_MAX}",
+        "{} is {bytes} bytes, which exceeds the limit of {BINARY_MAX}",
         binary.display()
     );
     if processor == Processor::OWN {
-        // Scripts look for the bare binary here.
+        // Scripts expect the unpackaged binary at this path.
         std::fs::copy(&binary, workspace.target.join("dist/ottla"))?;
     }
     Ok(binary)

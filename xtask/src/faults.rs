@@ -1,6 +1,7 @@
-//! `cargo xtask faults`: random operations and faults on real nodes while clients work, for as long as wanted.
+//! `cargo xtask faults`: injects random operations and faults into real nodes under client load, for a configurable
+//! time.
 //!
-//! It only passes its options on to one of two tests in `crates/server/tests/faults`.
+//! This only forwards its options to one of two tests in `crates/server/tests/faults`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -15,16 +16,16 @@ use crate::workspace;
 const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
 const COUNTED_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
 
-/// Which cluster to run, and with which operations and faults.
+/// Selects the cluster, the operations and the faults.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// Seed of the run; with --minutes, the first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Number of brokers; drawn from the seed by default, or 3 with --controllers or a fault count.
+    /// Number of brokers; derived from the seed by default, or 3 with --controllers or a fault count.
     #[arg(long)]
     brokers: Option<u64>,
-    /// Number of dedicated controllers; without any, the brokers are controllers too.
+    /// Number of dedicated controllers; with none, the brokers are also controllers.
     #[arg(long)]
     controllers: Option<u64>,
     /// Test this ottla binary instead of the workspace's.
@@ -43,26 +44,28 @@ pub(crate) struct Arguments {
 #[group(id = "combined")]
 #[command(next_help_heading = "Combined operations and faults (the default)")]
 struct CombinedArguments {
-    /// Run seed after seed for this long or until the first failure, and report the time to it.
+    /// Run consecutive seeds for this long or until the first failure, and report the time to failure.
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
-    /// With --minutes: continue after a failure, and report the time to the first of each kind.
+    /// With --minutes: continue after a failure, and report the time to the first failure of each kind.
     #[arg(long, requires = "minutes")]
     keep_going: bool,
     /// Use exactly these operations and faults, separated by commas; docs/testing.md lists them.
     #[arg(long, value_name = "NAMES")]
     only: Option<String>,
-    /// Never draw these operations and faults.
+    /// Exclude these operations and faults.
     #[arg(long, value_name = "NAMES")]
     without: Option<String>,
-    /// Phases of faults in each run, each followed by recovery and a full check [default: 3].
+    /// Number of fault phases per run, each followed by recovery and a full check [default: 3].
     #[arg(long, value_name = "N")]
     phases: Option<u64>,
 }
 
 #[derive(clap::Args)]
 #[group(conflicts_with = "combined")]
-#[command(next_help_heading = "Counted faults on one replicated topic (any of these selects it)")]
+#[command(
+    next_help_heading = "Fixed fault counts on one replicated topic (any of these options selects this mode)"
+)]
 struct FaultCounts {
     /// Nodes to kill with SIGKILL [default: 20].
     #[arg(long)]
@@ -70,7 +73,7 @@ struct FaultCounts {
     /// Nodes to pause with SIGSTOP [default: 10].
     #[arg(long)]
     stops: Option<u64>,
-    /// Nodes to cut off from the others [default: 10].
+    /// Nodes to isolate with a network partition [default: 10].
     #[arg(long)]
     cuts: Option<u64>,
     /// Nodes to give a slow disk [default: 5].
@@ -90,7 +93,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     process::run(test_command(test).envs(variables))
 }
 
-/// The command that runs combined faults on `binary` until the first failure, or for about `limit`.
+/// Returns the command that runs combined faults on `binary` until the first failure, or for about `limit`.
 pub(crate) fn campaign(binary: &Path, limit: Duration, record: &Path) -> Command {
     let mut command = test_command(COMBINED_TEST);
     command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
@@ -138,7 +141,7 @@ fn test_and_environment(
     let paths = [("OTTLA_FAULTS_BINARY", &arguments.binary), ("OTTLA_RECORD", &arguments.record)];
     for (name, path) in paths {
         if let Some(path) = path {
-            // The test runs in the directory of its crate.
+            // The test runs in its crate's directory, so the path must be absolute.
             variables.push((name, std::path::absolute(path)?.into()));
         }
     }

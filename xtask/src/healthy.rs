@@ -1,22 +1,22 @@
-//! `cargo xtask healthy`: many clients that come and go in a cluster to which nothing happens, for as long as wanted.
+//! `cargo xtask healthy`: runs many short-lived clients against a fault-free cluster, for a configurable time.
 
 use anyhow::Result;
 
 use crate::process;
 use crate::workspace;
 
-/// How many, and for how long.
+/// Options of `cargo xtask healthy`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Minutes that they work.
+    /// Duration of the run, in minutes.
     #[arg(long, default_value_t = 60)]
     minutes: u32,
-    /// Half of them send, the others read.
+    /// Number of clients; half are producers and half are consumers.
     #[arg(long, default_value_t = 64)]
     clients: u32,
 }
 
-/// Runs the test, which prints at the end what clients saw.
+/// Runs the test, which ends by printing what the clients observed.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let test = "clients::clients_that_come_and_go_see_no_harm";

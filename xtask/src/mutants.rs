@@ -1,7 +1,8 @@
-//! `cargo xtask mutants`: bugs put into the cores, one at a time, to see that tests notice: those of
-//! the segment log its own, those of clusters, transactions and groups the simulation.
+//! `cargo xtask mutants`: injects bugs into the core logic, one at a time, and checks that the tests detect them. The
+//! segment log's own tests must detect its mutants; the simulation must detect those in clusters, transactions and
+//! groups.
 //!
-//! Each is built in a copy of the sources with a target folder of its own. docs/testing.md lists them.
+//! Each mutant is built in a copy of the sources with a separate target directory. docs/testing.md lists them.
 
 mod cluster;
 mod groups;
@@ -20,16 +21,16 @@ use crate::process;
 use crate::workspace;
 use table::{MUTANTS, Mutant};
 
-/// Bugs that the tests of one package must notice.
+/// Mutants that the tests of one package must detect.
 struct Suite {
-    /// What they are in.
+    /// The component that is mutated.
     title: &'static str,
     mutants: &'static [Mutant],
-    /// Where their files are.
+    /// The directory that the mutants' paths are relative to.
     sources: &'static str,
-    /// Whose test programs look for them.
+    /// The package whose tests must detect the mutants.
     package: &'static str,
-    /// Only tests with one of these in their names; if there is none, those of the bug's own module.
+    /// Only tests whose name contains one of these are run; if empty, the tests of the mutant's `test` module.
     filters: &'static [&'static str],
 }
 
@@ -78,24 +79,24 @@ const SUITES: [Suite; 6] = [
     },
 ];
 
-/// Which ones.
+/// Options of `cargo xtask mutants`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Only bugs with this in their names, or in what they are in (`Transactions`).
+    /// Run only mutants whose name or suite title (such as `Transactions`) contains this.
     #[arg(long, default_value = "")]
     only: String,
-    /// Let this harness search for the storage bugs instead, and report how long it takes.
+    /// Search for the storage bugs with this harness instead, and report how long each takes to find.
     #[arg(long, value_name = "HARNESS")]
     storage: Option<storage::Harness>,
-    /// With --storage: the longest search for one bug.
+    /// With --storage: the time limit per bug, in minutes.
     #[arg(long, default_value_t = 10, requires = "storage")]
     minutes: u64,
 }
 
-/// The longest a test program may take; a bug may keep it from ending.
+/// The time limit for a test program, since a mutant may make it hang.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Tries the chosen bugs; an error names those that no test noticed.
+/// Tests the selected mutants, and fails with the names of any that survive.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let folder = workspace.target.join("mutants");
@@ -109,13 +110,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let chosen: Vec<_> = all
         .filter(|(suite, m)| format!("{}: {}", suite.title, m.name).contains(&arguments.only))
         .collect();
-    ensure!(!chosen.is_empty(), "no bug has `{}` in its name", arguments.only);
+    ensure!(!chosen.is_empty(), "no mutant name contains `{}`", arguments.only);
     let mut passed = BTreeSet::new();
     for (suite, test) in chosen.iter().map(|(suite, mutant)| (suite, mutant.test)) {
         if passed.insert((suite.title, test)) {
-            eprintln!("without a bug: {test} of {}", suite.package);
+            eprintln!("baseline without mutants: {test} of {}", suite.package);
             builds(&copy, &folder, suite, test)?;
-            ensure!(passes(&copy, &folder, suite, test)?, "{test} fails as it is");
+            ensure!(passes(&copy, &folder, suite, test)?, "{test} fails even without a mutant");
         }
     }
     let mut unnoticed = Vec::new();
@@ -132,17 +133,26 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             unnoticed.push(mutant.name);
         }
     }
-    if unnoticed.is_empty() { Ok(()) } else { bail!("not noticed: {}", unnoticed.join("; ")) }
+    if unnoticed.is_empty() {
+        Ok(())
+    } else {
+        bail!("undetected mutants: {}", unnoticed.join("; "))
+    }
 }
 
 fn source(root: &Path, suite: &Suite, mutant: &Mutant) -> PathBuf {
     root.join(suite.sources).join(mutant.file)
 }
 
-/// The source with the bug in it.
+/// Returns the source with the mutation applied.
 fn changed(whole: &str, mutant: &Mutant) -> Result<String> {
     let count = whole.matches(mutant.find).count();
-    ensure!(count == 1, "{}: its place is in {} {count} times", mutant.name, mutant.file);
+    ensure!(
+        count == 1,
+        "{}: the text to replace occurs in {} {count} times instead of once",
+        mutant.name,
+        mutant.file
+    );
     Ok(whole.replace(mutant.find, mutant.replace))
 }
 
@@ -152,13 +162,13 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
     let mut known = BTreeSet::new();
     for name in process::output(&mut list)?.lines() {
         let (from, to) = (root.join(name), to.join(name));
-        // Deleted, but not yet in a commit.
+        // The file was deleted, but the deletion is not committed yet.
         if !from.exists() {
             continue;
         }
         let content = std::fs::read(&from)?;
-        std::fs::create_dir_all(to.parent().context("a folder")?)?;
-        // What is as it was is not to be compiled again.
+        std::fs::create_dir_all(to.parent().context("path has no parent directory")?)?;
+        // Unchanged files are not rewritten, so that cargo does not recompile them.
         if std::fs::read(&to).ok().as_ref() != Some(&content) {
             std::fs::write(&to, content)?;
         }
@@ -167,7 +177,7 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
     remove_others(to, &known)
 }
 
-/// Removes what an earlier copy left and is not among the sources any more.
+/// Removes files left by an earlier copy that are no longer among the sources.
 fn remove_others(folder: &Path, known: &BTreeSet<PathBuf>) -> Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
@@ -197,7 +207,7 @@ fn passes(copy: &Path, folder: &Path, suite: &Suite, test: &str) -> Result<bool>
     if suite.filters.is_empty() && test != "lib" {
         command.arg(format!("{test}::"));
     }
-    // A bug that a test program dies of is noticed as well.
+    // A mutant that crashes the test program counts as detected.
     Ok(process::run_bounded(command.stderr(Stdio::null()), LIMIT, |_| {}).unwrap_or(false))
 }
 
@@ -210,10 +220,10 @@ mod tests {
         "<!-- mutations: begin, written by `UPDATE_EXPECT=1 cargo test -p xtask` -->\n";
     const END: &str = "<!-- mutations: end -->";
 
-    /// The page with current tables between its two markers; the text around them stays as it is.
+    /// Returns the page with the tables between its two markers regenerated.
     fn with_tables(page: &str) -> String {
-        let (before, rest) = page.split_once(BEGIN).expect("the page has the first marker");
-        let (_, after) = rest.split_once(END).expect("the page has the second marker");
+        let (before, rest) = page.split_once(BEGIN).expect("the page contains the begin marker");
+        let (_, after) = rest.split_once(END).expect("the page contains the end marker");
         format!("{before}{BEGIN}{}\n{END}{after}", tables())
     }
 
@@ -253,7 +263,10 @@ mod tests {
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(&path, current).unwrap();
         } else {
-            assert!(page == current, "{PAGE} is old: UPDATE_EXPECT=1 writes its tables anew");
+            assert!(
+                page == current,
+                "{PAGE} is stale; rerun with UPDATE_EXPECT=1 to regenerate its tables"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
-//! `cargo xtask peers`: the foreign programs that Ottla is tested with, by name and exact version.
+//! `cargo xtask peers`: fetches the third-party programs (peers) that Ottla is tested with, at exact versions.
 //!
-//! Everything comes from package registries into one folder (`target/peers`, or `OTTLA_PEERS`); only the lock files
-//! are committed. System packages are installed only on request.
+//! Everything is downloaded from package registries into one directory (`target/peers`, or `OTTLA_PEERS`); only the
+//! lock files are committed. System packages are installed only on request.
 
 mod clients;
 mod jars;
@@ -16,27 +16,27 @@ pub(crate) use self::jars::kafka_release;
 use crate::process;
 use crate::workspace::{self, Workspace};
 
-/// Which peers, and how far to go for them.
+/// Options of `cargo xtask peers`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Peers by name; all of them if none is given.
+    /// Names of the peers to fetch; all by default.
     names: Vec<String>,
     /// Also install missing system packages (apt-get, as root).
     #[arg(long)]
     install_system: bool,
-    /// Fetch the jars again and write their checksums to the lock, after a change of a pom.xml.
+    /// Refetch the jars and write their checksums to the lock file; use after changing a pom.xml.
     #[arg(long)]
     update_lock: bool,
 }
 
-/// A foreign program or library.
+/// A third-party program or library.
 pub(crate) struct Peer {
-    /// Its name on the command line and in skip messages.
+    /// The name used on the command line and in skip messages.
     pub(crate) name: &'static str,
     what: &'static str,
-    /// Programs that must be on the path, and the Debian package that brings each.
+    /// Programs that must be on the `PATH`, each with the Debian package that provides it.
     needs: &'static [(&'static str, &'static str)],
-    /// Whether continuous integration fails without it, even if its registry does not answer.
+    /// Whether CI fails without this peer even if its registry is unreachable.
     always: bool,
     fetch: fn(&Workspace) -> Result<(), Unavailable>,
 }
@@ -46,9 +46,9 @@ pub(crate) enum Status {
     Ready,
     /// Something is missing on this machine.
     Missing(String),
-    /// The registry did not answer, after retries.
+    /// The registry was unreachable, even after retries.
     Unreachable(String),
-    /// The fetched files do not match the lock; an error everywhere.
+    /// The fetched files do not match the lock file. This is always an error, not only in CI.
     Wrong(String),
 }
 
@@ -73,9 +73,9 @@ const PEERS: &[Peer] = &[
         fetch: |workspace| {
             jars::KAFKA.fetch(workspace)?;
             ottla_testkit::use_peers(workspace::peers_folder(workspace));
-            // Shared classes only make the tests faster, so an error is not fatal.
+            // Class data sharing only speeds up the tests, so an error is not fatal.
             if let Err(error) = Java::find().and_then(|java| java.share_classes()) {
-                eprintln!("Java's classes are not shared: {error:#}");
+                eprintln!("failed to set up Java class data sharing: {error:#}");
             }
             Ok(())
         },
@@ -145,7 +145,7 @@ const PEERS: &[Peer] = &[
     },
     Peer {
         name: "kafka-clients",
-        what: "kafka-clients of several years, for the matrix (Maven)",
+        what: "several kafka-clients releases, for the client matrix (Maven)",
         needs: &[("java", "openjdk-17-jdk-headless"), ("mvn", "maven"), ("sha256sum", "coreutils")],
         always: false,
         fetch: |workspace| jars::CLIENTS.fetch(workspace),
@@ -171,12 +171,12 @@ const PEERS: &[Peer] = &[
     },
 ];
 
-/// Fetches and prints the table; a named peer that cannot be had is an error.
+/// Fetches the peers and prints their status. Fails if an explicitly named peer is unavailable.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     if let Some(unknown) = arguments.names.iter().find(|n| PEERS.iter().all(|p| p.name != **n)) {
         let known: Vec<_> = PEERS.iter().map(|p| p.name).collect();
-        bail!("no peer is called `{unknown}`; there are: {}", known.join(", "));
+        bail!("unknown peer `{unknown}`; available peers: {}", known.join(", "));
     }
     if arguments.install_system {
         install_system(arguments)?;
@@ -194,40 +194,40 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     println!("{}", table(&found));
     let missing = found.iter().any(|(_, s)| !matches!(s, Status::Ready));
     if missing && !arguments.names.is_empty() {
-        bail!("not every named peer can be had");
+        bail!("some of the requested peers are unavailable");
     }
     verdict(&found, is_ci())
 }
 
-/// Fetches all peers for a run of tests.
+/// Fetches all peers for a test run.
 pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, Status)> {
     PEERS.iter().map(|p| (p, p.prepare(workspace))).collect()
 }
 
-/// Fetches one peer, which must be had.
+/// Fetches one peer, and fails if it is unavailable.
 pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
     let peer = PEERS
         .iter()
         .find(|peer| peer.name == name)
-        .with_context(|| format!("no peer is called `{name}`"))?;
+        .with_context(|| format!("unknown peer `{name}`"))?;
     match peer.prepare(workspace) {
         Status::Ready => Ok(()),
-        other => bail!("{name} cannot be had\n{}", table(&[(peer, other)])),
+        other => bail!("peer {name} is unavailable\n{}", table(&[(peer, other)])),
     }
 }
 
-/// Fetches zig and cargo-zigbuild, and returns their folder.
+/// Fetches zig and cargo-zigbuild, and returns their directory.
 pub(crate) fn linker(workspace: &Workspace) -> Result<PathBuf> {
     clients::linker(workspace)
         .map_err(Unavailable::into_error)
-        .context("the linker comes by python3 and pip")?;
+        .context("failed to fetch the linker, which requires python3 and pip")?;
     Ok(workspace::peers_folder(workspace).join("linker"))
 }
 
-/// Fetches and unpacks Debian's packages for the image, and returns their folder.
+/// Fetches and unpacks the Debian packages for the container image, and returns their directory.
 pub(crate) fn image_base(workspace: &Workspace, processor: &str) -> Result<PathBuf> {
     let fetched = clients::image_base(workspace, processor).map_err(Unavailable::into_error);
-    fetched.context("the image's libraries come by Debian's apt-get")?;
+    fetched.context("failed to fetch the image's libraries, which requires Debian's apt-get")?;
     Ok(workspace::peers_folder(workspace).join(format!("image-{processor}")))
 }
 
@@ -238,13 +238,13 @@ impl Unavailable {
     }
 }
 
-/// Whether the environment says that this is continuous integration.
+/// Whether the `CI` environment variable indicates continuous integration.
 pub(crate) fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|v| v == "true" || v == "1")
 }
 
-/// On a developer's machine a missing peer is skipped with a message. In continuous integration it is a failure,
-/// unless its registry did not answer and the peer is not marked `always`.
+/// Fails on a checksum mismatch, and in CI also on a missing peer, unless its registry was unreachable and the peer is
+/// not marked `always`. Outside CI a missing peer is skipped with a message.
 pub(crate) fn verdict(found: &[(&Peer, Status)], ci: bool) -> Result<()> {
     let fatal: Vec<&str> = found
         .iter()
@@ -259,14 +259,17 @@ pub(crate) fn verdict(found: &[(&Peer, Status)], ci: bool) -> Result<()> {
     if fatal.is_empty() {
         Ok(())
     } else {
-        let reason =
-            if ci { "CI=true, and these peers are missing" } else { "these peers are wrong" };
+        let reason = if ci {
+            "CI=true, and these peers are missing"
+        } else {
+            "these peers do not match their lock files"
+        };
         bail!("{reason}: {}", fatal.join(", "))
     }
 }
 
-/// Returns the variable that lets tests skip in continuous integration: the optional peers whose registry did not
-/// answer.
+/// Returns the environment variable that lists the optional peers with an unreachable registry, whose tests may be
+/// skipped in CI.
 pub(crate) fn unreachable(found: &[(&Peer, Status)]) -> (&'static str, String) {
     let optional = found
         .iter()
@@ -277,13 +280,13 @@ pub(crate) fn unreachable(found: &[(&Peer, Status)]) -> (&'static str, String) {
 
 /// Formats one line for each peer: its name, whether it is available, and the reason if not.
 pub(crate) fn table(found: &[(&Peer, Status)]) -> String {
-    let mut text = format!("{:<14}{:<10}{}", "peer", "", "what, or why not");
+    let mut text = format!("{:<14}{:<10}{}", "peer", "", "details");
     for (peer, status) in found {
         let (word, why) = match status {
             Status::Ready => ("ready", peer.what.to_string()),
             Status::Missing(why) => ("SKIPPED", why.clone()),
-            Status::Unreachable(why) => ("SKIPPED", format!("registry does not answer: {why}")),
-            Status::Wrong(why) => ("REFUSED", why.clone()),
+            Status::Unreachable(why) => ("SKIPPED", format!("registry unreachable: {why}")),
+            Status::Wrong(why) => ("REJECTED", why.clone()),
         };
         text.push_str(&format!("\n{:<14}{word:<10}{why}", peer.name));
     }
@@ -299,7 +302,7 @@ impl Peer {
                 .iter()
                 .map(|(program, package)| format!("{program} (Debian: {package})"))
                 .collect();
-            return Status::Missing(format!("not on the path: {}", words.join(", ")));
+            return Status::Missing(format!("not found in PATH: {}", words.join(", ")));
         }
         match (self.fetch)(workspace) {
             Ok(()) => Status::Ready,
@@ -327,7 +330,7 @@ fn install_system(arguments: &Arguments) -> Result<()> {
     }
     let mut command = Command::new("apt-get");
     command.args(["install", "--yes", "--no-install-recommends"]).args(packages);
-    process::run(&mut command).context("apt-get wants root")
+    process::run(&mut command).context("apt-get failed; it must run as root")
 }
 
 #[cfg(test)]
@@ -363,14 +366,16 @@ mod tests {
     fn a_peer_that_is_not_the_one_in_the_lock_fails_everywhere() {
         let found = [(&peer(false), Status::Wrong("a.jar has another checksum".into()))];
         assert!(verdict(&found, false).is_err() && verdict(&found, true).is_err());
-        assert!(table(&found).contains("REFUSED   a.jar has"), "{}", table(&found));
+        assert!(table(&found).contains("REJECTED  a.jar has"), "{}", table(&found));
     }
 
     #[test]
     fn a_missing_program_names_its_package() {
         let needs = Peer { needs: &[("no-such-program", "its-package")], ..peer(false) };
         let workspace = Workspace { root: "/".into(), target: "/".into(), packages: Vec::new() };
-        let Status::Missing(why) = needs.prepare(&workspace) else { panic!("it is not there") };
+        let Status::Missing(why) = needs.prepare(&workspace) else {
+            panic!("expected Status::Missing")
+        };
         assert!(why.contains("no-such-program (Debian: its-package)"), "{why}");
     }
 }

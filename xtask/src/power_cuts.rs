@@ -1,27 +1,27 @@
-//! `cargo xtask power-cuts`: cuts the power of real file systems under the segment log, or under a cluster, many
-//! times.
+//! `cargo xtask power-cuts`: repeatedly simulates power failures on real file systems, under the segment log or a
+//! cluster.
 
 use anyhow::Result;
 
 use crate::process;
 use crate::workspace;
 
-/// How much to try.
+/// Options of `cargo xtask power-cuts`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Cuts of each file system, each with a check of everything that was acknowledged.
+    /// Number of power failures per file system; all acknowledged data is verified after each.
     #[arg(long, default_value_t = 1000)]
     cuts: u64,
-    /// Instead of the log: cuts of one, two or all of three nodes while clients send.
+    /// Test a cluster instead of the log: number of power failures of one, two or all three nodes under load.
     #[arg(long, conflicts_with = "cuts")]
     nodes: Option<u64>,
-    /// Seed of the times of the cuts.
+    /// Seed for the timing of the power failures.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// Needs root, loop devices, `mkfs.ext4` and `mkfs.xfs`. A file system that cannot be made is skipped with a message;
-/// without any it is an error.
+/// Requires root, loop devices, `mkfs.ext4` and `mkfs.xfs`. A file system that cannot be created is skipped with a
+/// message; it is an error if all are skipped.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     if let Some(cuts) = arguments.nodes {

@@ -1,4 +1,4 @@
-//! Runs other programs: one way to start them, to limit their time and to report failures.
+//! Helpers that run external programs, with time limits and uniform error reporting.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -24,29 +24,30 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs to the end with inherited output; an exit code other than 0 is an error that names the command.
+/// Runs a command to completion with inherited output. A non-zero exit code is an error that names the command.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
-    let status = command.status().with_context(|| format!("cannot start `{shown}`"))?;
-    if status.success() { Ok(()) } else { bail!("`{shown}` ended with {status}") }
+    let status = command.status().with_context(|| format!("failed to start `{shown}`"))?;
+    if status.success() { Ok(()) } else { bail!("`{shown}` failed with {status}") }
 }
 
-/// Runs to the end and gives back stdout; stderr is inherited.
+/// Runs a command to completion and returns its stdout; stderr is inherited.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let shown = show(command);
     let output = command
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("cannot start `{shown}`"))?;
+        .with_context(|| format!("failed to start `{shown}`"))?;
     if !output.status.success() {
-        bail!("`{shown}` ended with {}", output.status);
+        bail!("`{shown}` failed with {}", output.status);
     }
-    String::from_utf8(output.stdout).with_context(|| format!("`{shown}` printed no UTF-8"))
+    String::from_utf8(output.stdout)
+        .with_context(|| format!("the output of `{shown}` is not valid UTF-8"))
 }
 
-/// Runs with a time limit and passes each line of stdout to `line`; returns true if the program ended with code 0.
+/// Runs a command with a time limit, and passes each line of stdout to `line`. Returns true if it exited with code 0.
 ///
-/// The child is killed at the limit, so that a hanging test costs no more time than that.
+/// The child is killed at the limit, so that a hanging test cannot block the run.
 pub(crate) fn run_bounded(
     command: &mut Command,
     limit: Duration,
@@ -57,8 +58,8 @@ pub(crate) fn run_bounded(
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .with_context(|| format!("cannot start `{shown}`"))?;
-    let stdout = child.stdout.take().context("stdout was asked for")?;
+        .with_context(|| format!("failed to start `{shown}`"))?;
+    let stdout = child.stdout.take().context("stdout is not piped")?;
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for text in BufReader::new(stdout).lines().map_while(Result::ok) {
@@ -76,7 +77,7 @@ pub(crate) fn run_bounded(
             Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {
                 child.kill().ok();
                 child.wait().ok();
-                eprintln!("`{shown}` did not end within {} s and was killed", limit.as_secs());
+                eprintln!("`{shown}` timed out after {} s and was killed", limit.as_secs());
                 return Ok(false);
             }
         }
@@ -84,7 +85,7 @@ pub(crate) fn run_bounded(
     Ok(child.wait()?.success())
 }
 
-/// True if a program of this name can be started.
+/// Whether a program with this name is on the `PATH`.
 pub(crate) fn exists(program: &str) -> bool {
     let Some(path) = std::env::var_os("PATH") else { return false };
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())

@@ -1,37 +1,37 @@
-//! Reads Rust sources as text: which lines are comments, which are tests, where functions end.
+//! Scans Rust sources as text to find comments, test code and function boundaries.
 //!
-//! A heuristic lexer, not a parser: it blanks comments and literals so that braces can be counted. The
-//! measures and the house rules share it, so that both mean the same by "a line of production code".
+//! This is a heuristic lexer, not a parser: it blanks comments and literals so that braces can be counted. `codestat`
+//! and `tidy` share it, so that they agree on what a line of production code is.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// One source file and the kinds of its lines.
+/// A source file with a classification of its lines.
 pub(crate) struct Source {
-    /// Path from the repository's root.
+    /// The path relative to the repository root.
     pub(crate) path: String,
-    /// Its text.
+    /// The file's contents.
     pub(crate) text: String,
-    /// The text with comments and the insides of literals blanked; same length in characters and lines.
+    /// The text with comments and literals blanked out. Character and line positions are preserved.
     pub(crate) code: Vec<char>,
-    /// For each line: is the whole line a comment?
+    /// For each line, whether it contains only a comment.
     pub(crate) comment: Vec<bool>,
-    /// For each line: is it a doc comment?
+    /// For each line, whether it is a doc comment.
     pub(crate) doc: Vec<bool>,
-    /// For each line: does it belong to an item under `#[cfg(test)]`?
+    /// For each line, whether it belongs to a `#[cfg(test)]` item.
     pub(crate) test: Vec<bool>,
 }
 
-/// A function found in a source.
+/// A function found in a source file.
 pub(crate) struct Function {
     pub(crate) name: String,
-    /// Lines from signature to closing brace.
+    /// The number of lines from the signature to the closing brace.
     pub(crate) lines: usize,
 }
 
 impl Source {
-    /// Parses a text.
+    /// Parses the contents of a source file.
     pub(crate) fn parse(path: &str, text: String) -> Self {
         let blanked = blank(&text);
         let lines = text.lines().count();
@@ -52,12 +52,12 @@ impl Source {
         is_test_path(&self.path)
     }
 
-    /// Number of lines that are part of the product.
+    /// Returns the number of lines of production code.
     pub(crate) fn production_lines(&self) -> usize {
         if self.is_test_file() { 0 } else { self.test.iter().filter(|t| !**t).count() }
     }
 
-    /// The blanked text without lines of tests.
+    /// Returns the blanked text with the test lines emptied.
     pub(crate) fn production_code(&self) -> String {
         let code: String = self.code.iter().collect();
         let kept = code
@@ -67,7 +67,7 @@ impl Source {
         kept.collect::<Vec<_>>().join("\n")
     }
 
-    /// The functions with bodies in the production part.
+    /// Returns the functions in production code that have a body.
     pub(crate) fn functions(&self) -> Vec<Function> {
         let code: Vec<char> = self.production_code().chars().collect();
         let mut found = Vec::new();
@@ -121,15 +121,15 @@ pub(crate) fn is_test_path(path: &str) -> bool {
         || stem.ends_with("_tests")
 }
 
-/// Every tracked or new (not ignored) file of the repository with this ending, sorted.
+/// Returns the sorted paths of all tracked and untracked, non-ignored files with this suffix.
 pub(crate) fn files(root: &Path, ending: &str) -> Result<Vec<PathBuf>> {
     let mut command = std::process::Command::new("git");
     command.current_dir(root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let listed = crate::process::output(&mut command);
     let mut paths: Vec<PathBuf> = match listed {
         Ok(text) => text.lines().map(PathBuf::from).collect(),
-        // A source archive is no git repository, so its folders are searched.
-        Err(_) => walk(root, Path::new("")).context("cannot list the sources")?,
+        // A source archive is not a git repository, so this falls back to walking the directories.
+        Err(_) => walk(root, Path::new("")).context("failed to list the source files")?,
     };
     paths.retain(|p| p.to_string_lossy().ends_with(ending) && root.join(p).is_file());
     paths.sort();
@@ -181,7 +181,7 @@ fn flags(lines: usize, set: &[usize]) -> Vec<bool> {
     flags
 }
 
-/// Blanks comments and the insides of literals, keeping every newline where it is.
+/// Blanks out comments and literals, preserving newlines.
 fn blank(text: &str) -> Blanked {
     let input: Vec<char> = text.chars().collect();
     let mut out =
@@ -225,7 +225,7 @@ fn note_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut Bl
     }
 }
 
-/// End of the comment or literal that begins here, or `at` itself if none does.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if there is none.
 fn literal_end(input: &[char], at: usize) -> usize {
     if starts(input, at, "//") {
         return (at..input.len()).find(|i| input[*i] == '\n').unwrap_or(input.len());
@@ -281,7 +281,7 @@ fn raw_string_end(input: &[char], at: usize) -> Option<usize> {
     Some(end + closing.len())
 }
 
-/// End of a character literal; a lifetime is none.
+/// Returns the end of a character literal, or `None` for a lifetime.
 fn char_end(input: &[char], at: usize) -> Option<usize> {
     if input.get(at + 1) == Some(&'\\') {
         let end = (at + 3..(at + 13).min(input.len())).find(|i| input[*i] == '\'')?;
@@ -302,7 +302,7 @@ fn line_of(code: &[char], at: usize) -> usize {
     code[..at.min(code.len())].iter().filter(|c| **c == '\n').count()
 }
 
-/// Opening brace of the body of the function whose name begins here; none for a declaration.
+/// Finds the opening brace of the function whose name starts at `at`. Returns `None` if it has no body.
 fn body_start(code: &[char], at: usize) -> Option<usize> {
     let mut depth = 0_i32;
     for (i, c) in code.iter().enumerate().skip(at) {
@@ -317,7 +317,7 @@ fn body_start(code: &[char], at: usize) -> Option<usize> {
     None
 }
 
-/// The brace that closes the one at `open`; the last character if there is none.
+/// Finds the closing brace that matches the one at `open`, or the last character if there is none.
 fn matching(code: &[char], open: usize) -> usize {
     let mut depth = 0_i32;
     for (i, c) in code.iter().enumerate().skip(open) {

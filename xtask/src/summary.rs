@@ -1,4 +1,4 @@
-//! The summary at the end of a long run: a table of steps with their times, and a closing line.
+//! The summary at the end of a long run: a table of steps with their durations, and the totals.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ struct Step {
 }
 
 impl Summary {
-    /// Runs a check and notes its result.
+    /// Runs a check and records its result.
     pub(crate) fn check(&mut self, name: &str, check: impl FnOnce() -> Result<()>) -> Outcome {
         eprintln!("==> {name}");
         let start = Instant::now();
@@ -45,7 +45,7 @@ impl Summary {
         self.note(name, 1 - failed, failed, start.elapsed())
     }
 
-    /// Notes a step that counted its own tests.
+    /// Records a step with its own test counts.
     pub(crate) fn note(
         &mut self,
         name: &str,
@@ -57,12 +57,12 @@ impl Summary {
         if failed == 0 { Outcome::Passed } else { Outcome::Failed }
     }
 
-    /// Adds the steps of another summary, which ran at the same time.
+    /// Adds the steps of another summary that ran concurrently.
     pub(crate) fn append(&mut self, other: Self) {
         self.steps.extend(other.steps);
     }
 
-    /// The table and its closing line `N passed, N failed`.
+    /// Renders the table, followed by the line `N passed, N failed`.
     pub(crate) fn render(&self) -> String {
         let mut text = format!("{:<34}{:>8}{:>8}{:>10}\n", "step", "passed", "failed", "seconds");
         for step in &self.steps {
@@ -72,7 +72,7 @@ impl Summary {
                 step.name, step.passed, step.failed
             ));
         }
-        // Steps may run at the same time, so this is not the sum of their times.
+        // Steps may run concurrently, so this is not the sum of their durations.
         let total = self.begun.elapsed();
         let (passed, failed) = self.totals();
         text.push_str(&format!(
@@ -82,13 +82,13 @@ impl Summary {
         text
     }
 
-    /// Tests and checks that passed and that failed.
+    /// Returns the numbers of passed and failed tests and checks.
     pub(crate) fn totals(&self) -> (usize, usize) {
         (self.steps.iter().map(|s| s.passed).sum(), self.steps.iter().map(|s| s.failed).sum())
     }
 }
 
-/// Reads the counts of libtest's closing line, `test result: ok. 3 passed; 0 failed; ...`.
+/// Parses the counts from libtest's result line, `test result: ok. 3 passed; 0 failed; ...`.
 pub(crate) fn counts(line: &str) -> Option<(usize, usize)> {
     let rest = line.strip_prefix("test result: ")?;
     let number = |word: &str| {

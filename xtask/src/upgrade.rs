@@ -1,4 +1,5 @@
-//! `cargo xtask upgrade`: rolls clusters from another release to today's and back, or records what a release promises.
+//! `cargo xtask upgrade`: tests rolling upgrades from another release and rollbacks, or records a release's
+//! compatibility baseline.
 
 mod api;
 
@@ -10,24 +11,25 @@ use anyhow::{Context, Result};
 use crate::workspace::{self, Workspace};
 use crate::{peers, process};
 
-/// From what, and how often.
+/// Options of `cargo xtask upgrade`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// A revision of this repository; the first release by default.
+    /// The git revision to upgrade from; the first release by default.
     #[arg(long, value_name = "REV", default_value = "b73459a")]
     from: String,
-    /// Begin with brokers of this release of Apache Kafka instead, such as 4.0.2.
+    /// Start with brokers of this Apache Kafka release instead, such as 4.0.2.
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["from", "record"])]
     from_kafka: Option<String>,
-    /// How often each cluster goes there and back.
+    /// Number of upgrade and rollback cycles per cluster.
     #[arg(long, default_value_t = 20)]
     rounds: u32,
-    /// Instead, write the revision's directories, commands and public items to crates/conformance/released.
+    /// Instead of testing, record the revision's data directories, commands and public API in
+    /// crates/conformance/released.
     #[arg(long)]
     record: bool,
 }
 
-/// Runs the tests of `crates/conformance/tests/it/upgrade` with the other program.
+/// Runs the tests in `crates/conformance/tests/it/upgrade` against the other release.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let mut tests = process::cargo(
@@ -44,10 +46,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         let binary = folder.join("target/debug/ottla");
         if arguments.record {
             let said = process::output(Command::new(&binary).arg("--version"))?;
-            let to = workspace
-                .root
-                .join("crates/conformance/released")
-                .join(said.split_whitespace().last().context("no version")?);
+            let to = workspace.root.join("crates/conformance/released").join(
+                said.split_whitespace().last().context("`ottla --version` printed no version")?,
+            );
             std::fs::create_dir_all(&to)?;
             std::fs::write(
                 to.join("api.txt"),
@@ -61,7 +62,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
         tests.env("OTTLA_UPGRADE_FROM", binary);
     }
-    // With a test of the server the binary gets the features of the other tests, so nothing is compiled twice.
+    // Building a server test gives the binary the same features as the other tests, so nothing is compiled twice.
     process::run(&mut process::cargo(
         &workspace.root,
         &["build", "--workspace", "--test", "node"],
@@ -72,7 +73,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     process::run(tests.env("OTTLA_UPGRADE_ROUNDS", arguments.rounds.to_string()))
 }
 
-/// Builds a revision without optimisation, in a folder of its own with `source` and `target`.
+/// Builds a revision without optimisation, and returns its directory, which contains `source` and `target`.
 fn build(workspace: &Workspace, revision: &str) -> Result<PathBuf> {
     let git = || {
         let mut git = Command::new("git");
@@ -86,9 +87,7 @@ fn build(workspace: &Workspace, revision: &str) -> Result<PathBuf> {
         &format!("{revision}^{{commit}}"),
     ]));
     let commit = commit.with_context(|| {
-        format!(
-            "this clone has no revision {revision}; a shallow one needs `git fetch --unshallow`"
-        )
+        format!("revision {revision} not found; in a shallow clone, run `git fetch --unshallow`")
     })?;
     let folder = workspace.target.join("upgrade").join(commit.trim());
     let source = folder.join("source");

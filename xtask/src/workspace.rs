@@ -1,4 +1,4 @@
-//! The workspace as cargo describes it: packages, their dependencies, the target folder.
+//! The workspace metadata from cargo: packages, their dependencies and the target directory.
 
 use std::path::{Path, PathBuf};
 
@@ -9,21 +9,21 @@ use crate::process;
 
 /// The workspace as `cargo metadata` describes it.
 pub(crate) struct Workspace {
-    /// Root folder of the repository.
+    /// Root directory of the repository.
     pub(crate) root: PathBuf,
-    /// Where cargo puts what it builds.
+    /// Cargo's target directory.
     pub(crate) target: PathBuf,
     /// Members, in the order of the root `Cargo.toml`.
     pub(crate) packages: Vec<Package>,
 }
 
-/// One member.
+/// A workspace member.
 pub(crate) struct Package {
-    /// Name of its folder: `log` for `ottla-log`.
+    /// The package name without the `ottla-` prefix: `log` for `ottla-log`.
     pub(crate) short: String,
     /// Package name.
     pub(crate) name: String,
-    /// Folder with its `Cargo.toml`.
+    /// The directory that contains its `Cargo.toml`.
     pub(crate) folder: PathBuf,
     /// Whether it may be published.
     pub(crate) published: bool,
@@ -35,11 +35,11 @@ pub(crate) struct Package {
 pub(crate) struct Dependency {
     /// Package name.
     pub(crate) name: String,
-    /// Whether only tests, examples and benches see it.
+    /// Whether it is a dev-dependency.
     pub(crate) dev: bool,
 }
 
-/// Root of the repository: the parent of xtask's own folder.
+/// Root of the repository: the parent of xtask's own directory.
 pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().unwrap_or(own).to_path_buf()
@@ -56,7 +56,8 @@ pub(crate) fn load() -> Result<Workspace> {
 }
 
 fn parse(root: &Path, text: &str) -> Result<Workspace> {
-    let json: Value = serde_json::from_str(text).context("cargo metadata is no JSON")?;
+    let json: Value =
+        serde_json::from_str(text).context("the output of cargo metadata is not valid JSON")?;
     let target = json["target_directory"].as_str().context("no target_directory")?;
     let mut packages = Vec::new();
     for package in json["packages"].as_array().context("no packages")? {
@@ -68,7 +69,10 @@ fn parse(root: &Path, text: &str) -> Result<Workspace> {
 fn parse_package(package: &Value) -> Result<Package> {
     let name = package["name"].as_str().context("package without name")?;
     let manifest = package["manifest_path"].as_str().context("package without manifest_path")?;
-    let folder = Path::new(manifest).parent().context("manifest without folder")?.to_path_buf();
+    let folder = Path::new(manifest)
+        .parent()
+        .context("manifest_path has no parent directory")?
+        .to_path_buf();
     let dependencies =
         package["dependencies"].as_array().context("package without dependencies")?;
     Ok(Package {
@@ -86,9 +90,9 @@ fn parse_package(package: &Value) -> Result<Package> {
     })
 }
 
-/// Folder of the fetched peers: `OTTLA_PEERS`, or `peers` in the target folder.
+/// Directory of the fetched peers: `OTTLA_PEERS`, or `peers` in the target directory.
 pub(crate) fn peers_folder(workspace: &Workspace) -> PathBuf {
     let chosen = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
-    // Absolute, because test programs run in the folders of their crates.
+    // The path must be absolute, because test programs run in their crates' directories.
     chosen.map_or_else(|| workspace.target.join("peers"), |p| workspace.root.join(p))
 }

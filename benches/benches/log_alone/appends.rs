@@ -1,4 +1,4 @@
-//! Appending into the page cache: nothing is synced.
+//! Appends to the page cache, without fsync.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -7,7 +7,7 @@ use crate::runs::{Folder, Runs, timed};
 use crate::stores::{Fjall, Redb};
 use crate::written::{EPOCH, NOW, batch, config, create, fill, prepare};
 
-/// Bytes that each contestant appends.
+/// Number of bytes that each contestant appends.
 const TOTAL: usize = 384 << 20;
 
 pub(crate) fn run(runs: &mut Runs) {

@@ -1,4 +1,4 @@
-//! Durable appends from many threads that share their syncs.
+//! Durable appends from many threads, with group commit.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -15,7 +15,7 @@ use crate::stores::{Fjall, Redb};
 use crate::written::{EPOCH, Log, NOW, batch, config, create, prepare};
 
 const BATCH: usize = 4 << 10;
-/// Workloads and their threads.
+/// The name and thread count of each workload.
 const WORKLOADS: [(&str, usize); 2] = [("commit, 16 threads", 16), ("commit, 1 thread", 1)];
 
 pub(crate) fn run(runs: &mut Runs) {
@@ -57,16 +57,16 @@ fn run_with(runs: &Runs, workload: &'static str, threads: usize) {
     ]);
 }
 
-/// A log that threads append to, and that one thread at a time syncs for all of them.
+/// A log that many threads append to while a single thread fsyncs on their behalf.
 trait Commits: Send {
     type Job;
-    /// Appends once; returns the new end of the log.
+    /// Appends one batch and returns the new end of the log.
     fn append(&mut self) -> u64;
-    /// Takes what has to be synced, if there is anything.
+    /// Prepares an fsync, or returns `None` if there is nothing to sync.
     fn begin(&mut self) -> Option<Self::Job>;
-    /// Syncs, while other threads append.
+    /// Performs the fsync while other threads keep appending.
     fn sync(job: &Self::Job);
-    /// Notes that a sync is done; returns up to where the log is durable.
+    /// Completes an fsync and returns the end of the durable part of the log.
     fn complete(&mut self, job: Self::Job) -> u64;
 }
 
@@ -150,7 +150,7 @@ struct State<C> {
     stopped: bool,
 }
 
-/// Counts the commits of all threads within the limit; a thread waits until its own append is durable.
+/// Counts the commits of all threads within `limit`. Each thread waits until its append is durable.
 fn shared<C: Commits>(log: C, threads: usize, limit: Duration) -> u64 {
     let state = State { log, end: 0, durable: 0, stopped: false };
     let shared =
@@ -188,7 +188,7 @@ fn flush<C: Commits>(shared: &Shared<C>) {
     }
 }
 
-/// Counts the calls of `commit` from all threads within the limit.
+/// Calls `commit` in a loop on each thread for `limit`, and returns the total number of calls.
 fn alone(threads: usize, limit: Duration, commit: impl Fn(u64) + Sync) -> u64 {
     let next = AtomicU64::new(0);
     let done = AtomicU64::new(0);

@@ -1,4 +1,4 @@
-//! One pass of compaction over a log of keyed records, on one thread.
+//! A single-threaded compaction pass over a log of keyed records.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -31,14 +31,14 @@ pub(crate) fn run(runs: &mut Runs) {
             old.push(log.complete_compaction(cleaned).unwrap());
         }
     });
-    // Both brokers remove old segments later, so the rate of Kafka's cleaner does not include that either.
+    // Both brokers delete old segments asynchronously, so the rate of Kafka's log cleaner excludes this too.
     old.into_iter().for_each(|files| files.remove().unwrap());
     let stats = job.stats();
     assert!(stats.written_bytes < stats.read_bytes);
     runs.rate("compaction", "ottla", usize::try_from(stats.read_bytes).unwrap(), time);
 }
 
-/// Writes the log that is compacted here into a folder, for Kafka's cleaner.
+/// Writes the same log that `run` compacts to `parent`, as input for Kafka's log cleaner.
 pub(crate) fn write(parent: &Path, scale: Scale) {
     keyed(parent, scale).close().unwrap();
 }
@@ -64,7 +64,7 @@ fn keyed(parent: &Path, scale: Scale) -> Log {
         let prepared = config.prepare(batch, AppendOrigin::Client, NOW).unwrap();
         log.append(&prepared, EPOCH, NOW).unwrap();
     }
-    // Compaction skips the active segment and everything that is not on disk.
+    // Compaction skips the active segment and unflushed data.
     log.roll(NOW).unwrap();
     log.flush().unwrap();
     log

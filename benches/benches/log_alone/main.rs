@@ -1,17 +1,17 @@
-//! The log crate alone, beside raw file calls and two embeddable stores, in one interleaved run.
+//! Compares the log crate with raw file I/O and two embedded stores in one interleaved run.
 //!
-//! `cargo xtask bench log` runs this, compares with Kafka's cleaner, and writes the report. Each measurement here is
-//! printed as one line of JSON on standard output; progress goes to standard error. It measures rates and times over
-//! whole runs; criterion's benchmarks of single calls are in `log.rs`.
+//! `cargo xtask bench log` runs this, adds Kafka's log cleaner, and writes the report. Each measurement is printed to
+//! stdout as one line of JSON; progress goes to stderr. Rates and times are measured over entire runs; the criterion
+//! benchmarks of single calls are in `log.rs`.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot be set up has nothing to measure")]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program that reports")]
+#![allow(clippy::unwrap_used, reason = "a benchmark should panic if its setup fails")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its results")]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a benchmark reads clocks, touches files and has threads"
+    reason = "a benchmark uses clocks, files and threads"
 )]
-#![allow(clippy::cast_precision_loss, reason = "figures of a measurement")]
+#![allow(clippy::cast_precision_loss, reason = "benchmark results are approximate")]
 
 mod appends;
 mod commits;
@@ -31,7 +31,7 @@ use runs::Runs;
 type Workload = fn(&mut Runs);
 
 fn main() {
-    // `cargo test` starts it without `--bench`: a short run then shows that it works.
+    // `cargo test` starts this without `--bench`, which selects a short smoke test.
     let mut short = !std::env::args().any(|argument| argument == "--bench");
     let mut rounds = if short { 1 } else { 5 };
     let mut folder = std::env::temp_dir();
@@ -46,7 +46,7 @@ fn main() {
             "--only" => only = value(),
             "--keyed" => keyed = Some(PathBuf::from(value())),
             "--short" => short = true,
-            // Cargo passes it to every benchmark.
+            // Cargo passes this flag to every benchmark.
             "--bench" => {}
             other => panic!("unknown argument {other}"),
         }

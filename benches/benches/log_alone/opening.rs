@@ -1,4 +1,4 @@
-//! Opening many partitions that were closed.
+//! Opening many partitions after a clean shutdown.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ pub(crate) fn run(runs: &mut Runs) {
     for number in 0..count {
         let mut log = create(folder.path(), number, &config);
         fill(&mut log, &batch, 2 * batch.len());
-        // Closes like a clean stop, but without syncs: 10,000 of them take long and do not change how logs open.
+        // Like a clean shutdown, but without the 10,000 fsyncs, which are slow and do not affect how the logs are
+        // opened.
         log.close().unwrap();
         ends.insert(log.topic_partition().clone(), log.end_offset());
     }

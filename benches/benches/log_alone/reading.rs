@@ -1,4 +1,4 @@
-//! Reading what is in the page cache: finding batches, and getting their bytes.
+//! Reads from the page cache: locating batches and reading their bytes.
 
 use std::fs::File;
 use std::hint::black_box;
@@ -49,7 +49,7 @@ pub(crate) fn run(runs: &mut Runs) {
     ]);
 }
 
-/// A log that was closed and opened again, so that all of its indexes are mapped files.
+/// Builds a log, then closes and reopens it, so that all its indexes are memory-mapped.
 fn closed(folder: &Path, batch: &Bytes, total: usize) -> Log {
     let config = config(SEGMENT);
     let mut log = create(folder, 0, &config);
@@ -68,7 +68,7 @@ fn plans(runs: &Runs, log: &mut Log) {
         black_box(log.indexed_position(Offset(numbers.below(end.0))).unwrap());
     };
     runs.each("index lookup, anywhere", "ottla", CALLS, timed(|| (0..CALLS).for_each(lookup)).0);
-    // The last percent of the log, where consumers that keep up read.
+    // The last 1% of the log, where caught-up consumers read.
     let hot = end.0 - end.0 / 100;
     let lookup = |_| {
         black_box(log.indexed_position(Offset(hot + numbers.below(end.0 - hot))).unwrap());

@@ -1,4 +1,4 @@
-//! Recovering a log that was not closed, beside a plain read of the same files with a checksum.
+//! Log recovery after an unclean shutdown, compared with simply reading and checksumming the same files.
 
 use std::fs::File;
 use std::hint::black_box;

@@ -1,23 +1,23 @@
-//! Where measurements go, how large they are, and the folders that they use.
+//! The benchmark harness: result output, data sizes and temporary directories.
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// More than any contestant writes or keeps.
+/// More than any contestant writes or holds in memory.
 const WARM_BYTES: usize = 2 << 30;
 
-/// A measurement, which gets an empty folder.
+/// One implementation to measure. It receives an empty directory.
 pub(crate) type Contestant<'a> = Box<dyn FnMut(&Folder) + 'a>;
 
-/// Prints what one round measures.
+/// Runs the measurements of one round and prints their results.
 pub(crate) struct Runs {
     round: u32,
     folder: PathBuf,
     pub(crate) scale: Scale,
 }
 
-/// How much is written and read.
+/// Scales the amount of data that is written and read.
 #[derive(Clone, Copy)]
 pub(crate) struct Scale {
     short: bool,
@@ -28,7 +28,7 @@ impl Scale {
         Self { short }
     }
 
-    /// The whole amount, or 1/32 of it in a short run, which only shows that the benchmark works.
+    /// Returns `amount`, or 1/32 of it in a short run, which is only a smoke test.
     pub(crate) fn of(self, amount: usize) -> usize {
         if self.short { amount / 32 } else { amount }
     }
@@ -39,7 +39,7 @@ impl Runs {
         Self { round, folder, scale: Scale::new(short) }
     }
 
-    /// Prints one figure.
+    /// Prints one result.
     pub(crate) fn note(&self, workload: &str, contestant: &str, value: f64, unit: &str) {
         let round = self.round;
         println!(
@@ -47,12 +47,12 @@ impl Runs {
         );
     }
 
-    /// Prints the rate, in MB/s, at which `bytes` took `time`.
+    /// Prints the throughput in MB/s, given that `bytes` took `time`.
     pub(crate) fn rate(&self, workload: &str, contestant: &str, bytes: usize, time: Duration) {
         self.note(workload, contestant, bytes as f64 / time.as_secs_f64() / 1e6, "MB/s");
     }
 
-    /// Prints the mean time of one call, in ns, where `count` calls took `time` together.
+    /// Prints the mean time per call in ns, given that `count` calls took `time` in total.
     pub(crate) fn each(&self, workload: &str, contestant: &str, count: usize, time: Duration) {
         self.note(workload, contestant, time.as_secs_f64() * 1e9 / count as f64, "ns");
     }
@@ -68,13 +68,13 @@ impl Runs {
         }
     }
 
-    /// Allocates memory before the measurements. A virtual machine gives free memory back to its host, and the next
-    /// allocation waits until the host returns it: no contestant should pay for that.
+    /// Touches memory before a measurement. A virtual machine returns free memory to its host, and the next allocation
+    /// has to fault it back in; that cost should not be charged to a contestant.
     fn warm_memory(&self) {
         drop(black_box(vec![1_u8; self.scale.of(WARM_BYTES)]));
     }
 
-    /// Makes an empty folder that is removed on drop.
+    /// Creates an empty directory that is removed on drop.
     pub(crate) fn folder(&self) -> Folder {
         let path = self.folder.join(format!("ottla-bench-log-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
@@ -82,8 +82,8 @@ impl Runs {
     }
 }
 
-/// A folder that is removed on drop. The drop waits until the disk has done its work, so that the next measurement
-/// does not pay for it.
+/// A directory that is removed on drop. The drop waits for the disk I/O to finish, so that it does not affect the next
+/// measurement.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {
@@ -95,7 +95,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.0).unwrap();
-        // Waits for the removal here, so that the next contestant's syncs do not.
+        // Syncs the removal now, so that it does not slow down the next contestant's fsyncs.
         if let Some(parent) = self.0.parent().and_then(|parent| std::fs::File::open(parent).ok()) {
             parent.sync_all().unwrap();
         }
@@ -109,7 +109,7 @@ pub(crate) fn timed<T>(action: impl FnOnce() -> T) -> (Duration, T) {
     (begun.elapsed(), result)
 }
 
-/// A simple generator of numbers that look random and are the same in every run.
+/// A xorshift pseudorandom number generator with a fixed seed.
 pub(crate) struct Numbers(u64);
 
 impl Numbers {
@@ -125,11 +125,11 @@ impl Numbers {
     }
 
     pub(crate) fn below(&mut self, end: u64) -> u64 {
-        // The high bits of a product: a division would cost more than some of what is measured.
+        // Multiply and shift, because a division would cost more than some of the measured operations.
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
     }
 
-    /// Makes random bytes, which no codec compresses.
+    /// Generates random, incompressible bytes.
     pub(crate) fn bytes(&mut self, len: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(len + 8);
         while bytes.len() < len {

@@ -1,4 +1,4 @@
-//! Durable appends to many partitions at a time, which share the syncs of the log directory's journal.
+//! Durable appends to many partitions at once, with group commit through the log directory's journal.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -17,7 +17,7 @@ use crate::written::{EPOCH, Log, NOW, batch, config, create, prepare};
 
 const BATCH: usize = 1 << 10;
 const PARTITIONS: usize = 200;
-/// Size of the journal that a broker gives each log directory.
+/// The journal size that a broker uses for each log directory.
 const JOURNAL: usize = 128 << 20;
 
 pub(crate) fn run(runs: &mut Runs) {
@@ -35,7 +35,7 @@ pub(crate) fn run(runs: &mut Runs) {
     ]);
 }
 
-/// Counts the calls of `round` within the limit.
+/// Calls `round` in a loop for `limit`, and returns the number of calls.
 fn rounds(limit: Duration, mut round: impl FnMut()) -> usize {
     let end = Instant::now() + limit;
     let mut count = 0;
@@ -46,7 +46,7 @@ fn rounds(limit: Duration, mut round: impl FnMut()) -> usize {
     count
 }
 
-/// Writes the same bytes to a single file, one after the other: the limit that the disk sets.
+/// Writes the same bytes sequentially to a single file, which gives the disk's upper bound.
 fn one_file(folder: &Path, batch: &Bytes, limit: Duration) -> usize {
     let file = File::create(folder.join("raw")).unwrap();
     let bytes = batch.repeat(PARTITIONS);
@@ -62,7 +62,7 @@ fn logs(folder: &Path, batch: &Bytes) -> (Vec<Log>, PreparedAppend) {
     let config = config(1 << 30);
     let mut logs: Vec<_> = (0..PARTITIONS).map(|number| create(folder, number, &config)).collect();
     let prepared = prepare(&config, batch);
-    // The first append and flush also write metadata (directory entries, an epoch), which is not measured.
+    // The first append and flush also write metadata (directory entries, a leader epoch), so they are not measured.
     append(&mut logs, &prepared);
     flush(&mut logs);
     (logs, prepared)

@@ -1,5 +1,5 @@
-//! The embeddable stores that are the usual choice: fjall (a log-structured merge tree) and redb (a copy-on-write
-//! B-tree). A batch is a value whose key is its number.
+//! Two popular embedded stores: fjall (a log-structured merge tree) and redb (a copy-on-write B-tree). Each batch is
+//! stored as a value, keyed by its sequence number.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -9,7 +9,7 @@ use redb::{Durability, ReadableDatabase, TableDefinition};
 
 const TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("batches");
 
-/// fjall with values stored outside of the tree, as its documentation advises for large ones.
+/// fjall with key-value separation, which its documentation recommends for large values.
 pub(crate) struct Fjall {
     database: Database,
     keyspace: Keyspace,
@@ -26,7 +26,7 @@ impl Fjall {
         Self { database, keyspace }
     }
 
-    /// Writes a value without a sync.
+    /// Writes a value without fsync.
     pub(crate) fn append(&self, number: u64, value: &[u8]) {
         self.keyspace.insert(number.to_be_bytes(), value).unwrap();
     }
@@ -39,13 +39,13 @@ impl Fjall {
         self.keyspace.get(number.to_be_bytes()).unwrap().map_or(0, |value| own(&value))
     }
 
-    /// Reads all values in order of their keys; returns their total length.
+    /// Reads all values in key order and returns their total length.
     pub(crate) fn scan(&self) -> usize {
         self.keyspace.iter().map(|entry| own(&entry.value().unwrap())).sum()
     }
 }
 
-/// redb with one transaction for each batch.
+/// redb with one transaction per batch.
 pub(crate) struct Redb(redb::Database);
 
 impl Redb {
@@ -73,20 +73,20 @@ impl Redb {
         transaction.commit().unwrap();
     }
 
-    /// Calls `each` with a function that gets a value's length.
+    /// Calls `each` with a lookup function that reads a value and returns its length.
     pub(crate) fn reading(&self, each: impl FnOnce(&dyn Fn(u64) -> usize)) {
         let table = self.0.begin_read().unwrap().open_table(TABLE).unwrap();
         each(&|number| table.get(number).unwrap().map_or(0, |value| own(value.value())));
     }
 
-    /// Reads all values in order of their keys; returns their total length.
+    /// Reads all values in key order and returns their total length.
     pub(crate) fn scan(&self) -> usize {
         let table = self.0.begin_read().unwrap().open_table(TABLE).unwrap();
         table.range::<u64>(..).unwrap().map(|entry| own(entry.unwrap().1.value())).sum()
     }
 }
 
-// Copies a value, which is a view of the store's memory: a read from a file ends with a copy too.
+// A value borrows the store's memory. Copying it keeps the comparison fair, because a file read also copies.
 fn own(value: &[u8]) -> usize {
     black_box(value.to_vec()).len()
 }

@@ -17,7 +17,7 @@ pub(crate) type Log = PartitionLog<FsStorage>;
 pub(crate) const NOW: WallTime = WallTime::from_millis(1);
 pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
-/// Length of a value in every measurement; batches have as many as fit.
+/// The length of every record value. A batch holds as many records as fit.
 pub(crate) const VALUE: usize = 1024;
 
 pub(crate) fn config(segment_bytes: u64) -> Arc<LogConfig> {
@@ -34,7 +34,7 @@ pub(crate) fn create(parent: &Path, number: usize, config: &Arc<LogConfig>) -> L
     PartitionLog::create(storage, parent, partition, None, Offset(0), config, NOW).unwrap()
 }
 
-/// An uncompressed batch of about `bytes` bytes, with values that are not compressible.
+/// Builds an uncompressed batch of about `bytes` bytes with incompressible values.
 pub(crate) fn batch(bytes: usize) -> Bytes {
     let mut numbers = Numbers::new();
     let mut builder = BatchBuilder::new(Compression::None);
@@ -48,7 +48,7 @@ pub(crate) fn prepare(config: &LogConfig, batch: &Bytes) -> PreparedAppend {
     config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap()
 }
 
-/// Appends the batch until there are `bytes` bytes; returns how many batches that were.
+/// Appends `batch` repeatedly, up to `bytes` bytes in total, and returns the number of appends.
 pub(crate) fn fill(log: &mut Log, batch: &Bytes, bytes: usize) -> usize {
     let prepared = prepare(log.config(), batch);
     let count = bytes / batch.len();

@@ -1,6 +1,6 @@
-//! How long a decision takes among ten thousand ACLs, however they are spread.
+//! Benchmarks authorization against 10,000 ACLs in several distributions.
 
-#![allow(clippy::indexing_slicing, reason = "no foreign bytes are read")]
+#![allow(clippy::indexing_slicing, reason = "no untrusted input is read")]
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use ottla_auth::{
@@ -10,7 +10,7 @@ use ottla_types::Uuid;
 
 const ACLS: u64 = 10_000;
 
-/// An authorizer with this many ACLs, made from their numbers.
+/// Builds an authorizer with `ACLS` ACLs, each generated from its index.
 fn authorizer(acl: impl Fn(u64) -> Acl) -> Authorizer {
     let mut authorizer = Authorizer::new([Principal::user("admin")], false);
     authorizer.change([], (0..ACLS).map(|at| (Uuid::from_parts(1, at), acl(at))));
@@ -47,7 +47,7 @@ fn decisions(c: &mut Criterion) {
         let mut at = 0;
         group.bench_function(*name, |b| {
             b.iter(|| {
-                // A hundred clients in turn, from all places of the tables.
+                // Cycle through 100 clients spread evenly over the tables.
                 at = (at + 100) % topics.len();
                 let principal = if name.ends_with("one user") { &users[0] } else { &users[at] };
                 let name = if name.ends_with("one topic") { &topics[0] } else { &topics[at] };
@@ -60,7 +60,7 @@ fn decisions(c: &mut Criterion) {
     }
     group.finish();
     let mut authorizer = spread[1].1.clone();
-    c.bench_function("one more ACL of a user with ten thousand", |b| {
+    c.bench_function("add one ACL to a user with 10,000", |b| {
         b.iter(|| authorizer.change([], [(Uuid::ONE, read(user(0), "bills"))]));
     });
 }

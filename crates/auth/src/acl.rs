@@ -1,7 +1,7 @@
-//! ACLs: who may or must not do what, with which resource, from where.
+//! ACLs: which principal is allowed or denied which operation on which resource, from which host.
 //!
-//! Codes 0 (unknown) and 1 (any) are of no ACL: parsers refuse them, and a [filter](AclFilter) says `None` where
-//! Kafka says any. What follows from ACLs is decided in [`Authorizer`](crate::Authorizer).
+//! Codes 0 (UNKNOWN) and 1 (ANY) are not valid in an ACL: parsers reject them, and a [filter](AclFilter) uses `None`
+//! where Kafka uses ANY. ACLs are evaluated by [`Authorizer`](crate::Authorizer).
 
 mod filter;
 mod names;
@@ -14,33 +14,33 @@ use crate::Principal;
 pub use filter::{AclFilter, PatternFilter};
 pub use names::{Operation, PatternType, Permission, ResourceType, UnknownName};
 
-/// The name of the one resource of type [`ResourceType::Cluster`].
+/// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// What stands for all hosts, and for all names of a [literal](PatternType::Literal) pattern.
+/// Matches any host, and any resource name in a [literal](PatternType::Literal) pattern.
 pub const WILDCARD: &str = "*";
 
-/// One rule.
+/// An ACL binding: a resource pattern and an access control entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
-    /// Type of the resource.
+    /// The resource type.
     pub resource_type: ResourceType,
-    /// Name of the resource, or the beginning of names.
+    /// The resource name or name prefix.
     pub resource_name: String,
-    /// Which of both it is.
+    /// Whether `resource_name` is a literal name or a prefix.
     pub pattern_type: PatternType,
-    /// For whom the rule is; `User:*` for all.
+    /// The principal the ACL applies to; `User:*` matches every principal.
     pub principal: Principal,
-    /// From where: an address as [`host_name`] writes it, or `*`. There are no masks.
+    /// The client address as formatted by [`host_name`], or `*`. Subnet masks are not supported.
     pub host: String,
-    /// What is allowed or forbidden.
+    /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// Whether it is allowed or forbidden.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
 impl Acl {
-    /// A rule that allows something from all hosts.
+    /// Creates a literal ACL that allows `operation` from any host.
     pub fn allow(
         principal: Principal,
         operation: Operation,
@@ -58,13 +58,13 @@ impl Acl {
         }
     }
 
-    /// Whether it is for all resources of its type.
+    /// Whether the ACL applies to all resources of its type.
     pub fn is_for_all_names(&self) -> bool {
         self.pattern_type == PatternType::Literal && self.resource_name == WILDCARD
     }
 }
 
-/// In the words of Kafka's audit log.
+/// Uses the format of Kafka's authorizer log.
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -88,9 +88,9 @@ impl fmt::Debug for Acl {
     }
 }
 
-/// An address as Java writes it, and therefore ACLs do: `0:0:0:0:0:0:0:1`, where others write `::1`.
+/// Formats an address as Java does, which is the form ACLs use: `0:0:0:0:0:0:0:1` rather than `::1`.
 ///
-/// Make it once for each connection.
+/// Call this once per connection.
 pub fn host_name(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),

@@ -1,7 +1,7 @@
-//! What a client may do, by the rules of Kafka's `StandardAuthorizer`.
+//! ACL evaluation with the semantics of Kafka's `StandardAuthorizer`.
 //!
-//! Rules are kept by principal, so a decision looks at those of the client and of `User:*`, however many others there
-//! are. It allocates nothing. What a request needs which permission for is not decided here.
+//! Rules are indexed by principal, so a decision examines only the rules of the client and of `User:*`, regardless of
+//! how many others exist. It does not allocate. The caller decides which permissions a request requires.
 
 mod table;
 
@@ -19,45 +19,45 @@ use crate::acl::{Acl, AclFilter, Operation, Permission, ResourceType};
 use crate::principal::KnownHash;
 use table::{Numbered, Table};
 
-/// Who asks.
+/// The client being authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
-    /// Who the client is.
+    /// The authenticated principal.
     pub principal: &'a Principal,
-    /// Its address as [`host_name`](crate::host_name) writes it.
+    /// The client address as formatted by [`host_name`](crate::host_name).
     pub host: &'a str,
 }
 
-/// What the client wants to do.
+/// An operation on a resource that needs authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Action<'a> {
-    /// What it wants to do.
+    /// The requested operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource type.
     pub resource_type: ResourceType,
-    /// The name of that; [`CLUSTER_NAME`](crate::CLUSTER_NAME) for the cluster.
+    /// The resource name; [`CLUSTER_NAME`](crate::CLUSTER_NAME) for the cluster.
     pub name: &'a str,
 }
 
-/// Whether a client may do something, and by which rule.
+/// The result of an authorization check, with the rule that determined it.
 ///
-/// It is displayed as in Kafka's audit log.
+/// `Display` uses the format of Kafka's authorizer log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
     /// The client is in `super.users`.
     SuperUser,
-    /// This ACL allows it, and none forbids it.
+    /// This ACL allows the action and no ACL denies it.
     Allowed(&'a Acl),
-    /// This ACL forbids it.
+    /// This ACL denies the action.
     Denied(&'a Acl),
     /// There is no ACL for the resource, and `allow.everyone.if.no.acl.found` is set.
     AllowedByDefault,
-    /// No ACL allows it.
+    /// No ACL allows the action.
     DeniedByDefault,
 }
 
 impl Decision<'_> {
-    /// Whether the client may do it.
+    /// Whether the action is allowed.
     pub const fn is_allowed(self) -> bool {
         matches!(self, Self::SuperUser | Self::Allowed(_) | Self::AllowedByDefault)
     }
@@ -74,12 +74,12 @@ impl fmt::Display for Decision<'_> {
     }
 }
 
-/// What stands between a client and what it wants; empty if it may do that.
+/// The reasons why an action is denied; empty if it is allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Obstacles<'a> {
-    /// ACLs that forbid it: they would have to go.
+    /// The DENY ACLs that would have to be deleted.
     pub denials: Vec<&'a Acl>,
-    /// The narrowest ACL that would allow it, if none does.
+    /// The narrowest ACL that would allow the action, if no existing ACL does.
     pub missing: Option<Acl>,
 }
 
@@ -104,17 +104,17 @@ fn place(kind: ResourceType) -> usize {
 type ByPrincipal =
     GenericHashMap<Principal, Rules, BuildHasherDefault<KnownHash>, DefaultSharedPtr>;
 
-/// All ACLs of a cluster, and what follows from them.
+/// The ACLs of a cluster, indexed for authorization.
 ///
-/// A clone is cheap and shares what does not change: change a clone, and exchange the whole.
+/// Clones are cheap and share unchanged data: to update, modify a clone and swap it in.
 #[derive(Clone, Default)]
 pub struct Authorizer {
     super_users: Arc<[Principal]>,
     by_id: OrdMap<Uuid, Arc<Numbered>>,
     by_principal: ByPrincipal,
-    /// Those of `User:*`.
+    /// The rules of `User:*`.
     everyone: Rules,
-    /// Those of all principals, only if `allow.everyone.if.no.acl.found` is set.
+    /// The combined rules of all principals. Maintained only if `allow.everyone.if.no.acl.found` is set.
     all: Option<Rules>,
 }
 
@@ -129,7 +129,7 @@ impl fmt::Debug for Authorizer {
 }
 
 impl Authorizer {
-    /// Without ACLs. `allows_by_default` is `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer without ACLs. `allows_by_default` is `allow.everyone.if.no.acl.found`.
     pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_by_default: bool) -> Self {
         Self {
             super_users: super_users.into_iter().collect(),
@@ -143,20 +143,20 @@ impl Authorizer {
         self.by_id.len()
     }
 
-    /// Whether there is no ACL.
+    /// Whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// ACLs that a filter takes, with their ids and in order of them.
+    /// The ACLs that match `filter`, with their ids, ordered by id.
     pub fn acls<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = (Uuid, &'a Acl)> {
         let acls = self.by_id.iter().map(|(&id, numbered)| (id, &numbered.acl));
         acls.filter(|(_, acl)| filter.matches(acl))
     }
 
-    /// Removes and adds ACLs. An id that is removed may be unknown; one that is added replaces what had it.
+    /// Removes and adds ACLs. Unknown ids in `removed` are ignored; an added ACL replaces any ACL with the same id.
     ///
-    /// The cost is that of all ACLs of the principals concerned, so pass many changes at once.
+    /// The cost is proportional to the total number of ACLs of the affected principals, so batch changes.
     pub fn change(
         &mut self,
         removed: impl IntoIterator<Item = Uuid>,
@@ -193,7 +193,7 @@ impl Authorizer {
         }
     }
 
-    /// Whether the client may do this.
+    /// Decides whether `client` may perform `action`.
     pub fn authorize(&self, client: Client<'_>, action: Action<'_>) -> Decision<'_> {
         if self.super_users.contains(client.principal) {
             return Decision::SuperUser;
@@ -215,7 +215,8 @@ impl Authorizer {
         }
     }
 
-    /// Whether the client may do this with any resource of a type, be there one or not.
+    /// Decides whether `client` may perform `operation` on at least one resource of the type, whether or not that
+    /// resource exists.
     ///
     /// Unlike in [`authorize`](Self::authorize), no operation implies another.
     pub fn authorize_by_resource_type(
@@ -224,7 +225,7 @@ impl Authorizer {
         operation: Operation,
         resource_type: ResourceType,
     ) -> Decision<'_> {
-        // As Kafka does: the name of a resource that hardly exists. It finds super users and `*`.
+        // Like Kafka, probe with an unlikely resource name. This covers super users and `*`.
         let decision =
             self.authorize(client, Action { operation, resource_type, name: "hardcode" });
         if decision.is_allowed() {
@@ -244,7 +245,7 @@ impl Authorizer {
             .map_or(Decision::DeniedByDefault, Decision::Denied)
     }
 
-    /// What would have to change for the client to be allowed to do this.
+    /// Returns the ACL changes needed for `client` to be allowed to perform `action`.
     pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> Obstacles<'_> {
         if self.authorize(client, action).is_allowed() {
             return Obstacles::default();
@@ -265,18 +266,18 @@ impl Authorizer {
         Obstacles { denials, missing }
     }
 
-    /// The tables in which a principal's rules are: its own, and everyone's.
+    /// The tables that apply to a principal: its own and that of `User:*`.
     fn tables(&self, principal: &Principal, kind: ResourceType) -> impl Iterator<Item = &Table> {
         let own = self.by_principal.get(principal);
         own.into_iter().chain([&self.everyone]).filter_map(move |rules| rules.table(kind))
     }
 }
 
-/// Changes, by the tables that they are in.
+/// Pending changes, grouped by table.
 #[derive(Default)]
 struct Delta {
     removed: BTreeSet<Uuid>,
-    /// Also without any, if some are removed from the table.
+    /// Has an entry, possibly empty, for every affected table, including tables with only removals.
     added: BTreeMap<(Principal, ResourceType), BTreeMap<Uuid, Arc<Numbered>>>,
 }
 
@@ -286,10 +287,10 @@ impl Delta {
         self.added.entry((principal.clone(), *resource_type)).or_default()
     }
 
-    /// Notes that this one had its place until now.
+    /// Records the removal of an existing ACL.
     fn remove(&mut self, numbered: Option<Arc<Numbered>>) {
         let Some(numbered) = numbered else { return };
-        // It may have been added a moment ago.
+        // It may have been added earlier in the same batch.
         self.touched(&numbered).remove(&numbered.id);
         self.removed.insert(numbered.id);
     }

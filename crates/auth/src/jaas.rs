@@ -1,9 +1,9 @@
-//! Login modules as `sasl.jaas.config` writes them.
+//! Parses login modules in the syntax of `sasl.jaas.config`.
 //!
 //! `org.apache.kafka.common.security.plain.PlainLoginModule required username="alice" password="secret";`
 //!
-//! What a module's options mean is known to the code of its mechanism. Files of JAAS, with names and braces around
-//! modules, are not read here.
+//! Each mechanism interprets its module's options. JAAS files, which wrap modules in named sections with braces, are
+//! not parsed here.
 
 mod token;
 
@@ -14,47 +14,47 @@ use ottla_types::Secret;
 
 use token::{Token, Tokens};
 
-/// The text is not as JAAS wants it. The message counts modules and options, and names none: after a quote too much, a
-/// piece of a password stands where a name should.
+/// A JAAS syntax error. Messages identify modules and options by position, never by name: after a stray quote, part of
+/// a password may be parsed as a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
-    /// There is no module in it.
-    #[error("it names no login module: write `module required option=\"value\";`")]
+    /// The configuration contains no login module.
+    #[error("no login module specified: expected `module required option=\"value\";`")]
     Empty,
-    /// After the module's name comes something else.
+    /// The module name is not followed by a control flag.
     #[error(
-        "after the name of login module {module} comes `required`, `requisite`, `sufficient` or `optional`"
+        "the name of login module {module} must be followed by `required`, `requisite`, `sufficient` or `optional`"
     )]
     Flag {
-        /// Which one, from 1.
+        /// The 1-based position of the module.
         module: usize,
     },
-    /// An option has no value that can be read.
+    /// An option's value is missing or malformed.
     #[error(
-        "option {option} of login module {module} has no value: write `name=\"value\"`, with quotes unless it is a \
-         word, and a backslash before a quote inside"
+        "option {option} of login module {module} has no value: use `name=\"value\"`; quote any value that is \
+         not a single word, and escape quotes inside it with a backslash"
     )]
     Value {
-        /// Which one, from 1.
+        /// The 1-based position of the module.
         module: usize,
-        /// Which of its options, from 1.
+        /// The 1-based position of the option within the module.
         option: usize,
     },
-    /// Where an option's name should be, there is something else.
+    /// An unexpected token appears in place of an option name.
     #[error(
-        "option {option} of login module {module} has no name, nor is there a semicolon: names that are no words need \
-         quotes"
+        "expected a semicolon or the name of option {option} of login module {module}: quote any name that is \
+         not a single word"
     )]
     Name {
-        /// Which one, from 1.
+        /// The 1-based position of the module.
         module: usize,
-        /// Which of its options, from 1.
+        /// The 1-based position of the option within the module.
         option: usize,
     },
-    /// The last module has no end.
+    /// The last module is not terminated by a semicolon.
     #[error("login module {module} does not end with a semicolon")]
     End {
-        /// Which one, from 1.
+        /// The 1-based position of the module.
         module: usize,
     },
 }
@@ -62,12 +62,12 @@ pub enum JaasError {
 /// A login module with its options.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JaasModule {
-    /// The name of Java's class.
+    /// The Java class name.
     pub class: String,
     options: BTreeMap<String, Secret>,
 }
 
-/// With the names of options, and without their values.
+/// Prints option names but hides their values.
 impl fmt::Debug for JaasModule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { class, options } = self;
@@ -76,11 +76,11 @@ impl fmt::Debug for JaasModule {
 }
 
 impl JaasModule {
-    /// Parses all modules of a text.
+    /// Parses all login modules in `text`.
     ///
     /// # Errors
     ///
-    /// There is none, or one of them is malformed.
+    /// Fails if there is no module or a module is malformed.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, JaasError> {
         let mut tokens = Tokens::new(text);
         let mut modules = Vec::new();
@@ -91,7 +91,7 @@ impl JaasModule {
         if modules.is_empty() { Err(JaasError::Empty) } else { Ok(modules) }
     }
 
-    /// Parses what follows the name of the module with this number.
+    /// Parses the control flag and options after the class name. `module` is the position reported in errors.
     fn parse(class: String, module: usize, tokens: &mut Tokens<'_>) -> Result<Self, JaasError> {
         const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
         let is_flag = |text: &str| FLAGS.iter().any(|flag| flag.eq_ignore_ascii_case(text));
@@ -132,7 +132,7 @@ impl JaasModule {
 mod tests {
     use super::*;
 
-    /// All modules, with their options, or the error.
+    /// Formats the parsed modules and their options, or the error.
     fn parsed(text: &str) -> String {
         let modules = match JaasModule::parse_all(text) {
             Ok(modules) => modules,
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn modules_are_read_as_by_kafka() {
-        // Texts, and what Kafka 4.3.1 reads in them.
+        // Inputs and how Kafka 4.3.1 parses them.
         for (text, expected) in [
             (
                 r#"a.Plain required username="alice" password="a\"b\\c" user_b='x y';"#,
@@ -199,14 +199,14 @@ mod tests {
         }
     }
 
-    /// A password with a quote in it, before which the backslash is missing.
+    /// The password contains an unescaped quote.
     #[test]
     fn errors_have_no_piece_of_a_password() {
         let text = r#"a.B required username="alice" password="hun"ter2";"#;
         assert_eq!(
             parsed(text),
-            "option 3 of login module 1 has no value: write `name=\"value\"`, with quotes unless it is a word, and a \
-             backslash before a quote inside"
+            "option 3 of login module 1 has no value: use `name=\"value\"`; quote any value that is not a \
+             single word, and escape quotes inside it with a backslash"
         );
     }
 

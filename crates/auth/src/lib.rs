@@ -1,6 +1,6 @@
-//! Who a client is, and what it may do.
+//! Authentication and authorization.
 //!
-//! What this crate is not: it opens no connection and reads no clock; salts, nonces and times come in as arguments.
+//! This crate opens no connections and reads no clock; salts, nonces and timestamps are passed in as arguments.
 
 #![doc = include_str!("../README.md")]
 
@@ -26,7 +26,7 @@ pub use oauth::{
     TokenLife, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
     unsecured_token,
 };
-/// Deprecated here: take it from `ottla-quota`.
+/// Deprecated re-exports: import these from `ottla-quota`.
 pub use ottla_quota::{
     ClientRate, Quota, QuotaKind, QuotaRules, QuotaTable, ReplicationQuota, TokenBucket, Window,
 };

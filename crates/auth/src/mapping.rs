@@ -1,4 +1,4 @@
-//! Which principal a name of TLS or Kerberos becomes, by rules in the broker's configuration.
+//! Maps TLS distinguished names and Kerberos principals to Kafka principals, using rules from the broker configuration.
 
 mod java;
 mod kerberos;
@@ -7,13 +7,13 @@ mod tls;
 pub use kerberos::KerberosRules;
 pub use tls::TlsNameRules;
 
-/// A rule cannot be used.
+/// A mapping rule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rule `{rule}` cannot be used: {why}")]
+#[error("invalid rule `{rule}`: {why}")]
 pub struct InvalidRule {
-    /// The rule, or what is left of the rules from there.
+    /// The invalid rule, or the rest of the rule list starting with it.
     pub rule: String,
-    /// What is wrong.
+    /// The reason the rule is invalid.
     pub why: String,
 }
 
@@ -23,17 +23,17 @@ impl InvalidRule {
     }
 }
 
-/// No principal follows from a name, so the client is refused.
+/// No rule maps the name to a principal, so authentication fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no rule makes a principal of `{name}`: add one to `{key}`, or `DEFAULT` at its end")]
+#[error("no rule maps `{name}` to a principal: add a rule to `{key}`, or append `DEFAULT`")]
 pub struct NoRule {
-    /// The client's name.
+    /// The name that could not be mapped.
     pub name: String,
-    /// The configuration key with the rules.
+    /// The config key that holds the rules.
     pub key: &'static str,
 }
 
-/// What happens to the letters of a result.
+/// The case conversion applied to a mapped name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
     Kept,
@@ -42,7 +42,7 @@ enum Case {
 }
 
 impl Case {
-    /// From the letter at a rule's end.
+    /// Parses a rule's optional `L` or `U` suffix.
     fn from_letter(letter: Option<&str>) -> Self {
         match letter {
             Some("L") => Self::Lower,

@@ -1,7 +1,7 @@
-//! OAUTHBEARER (RFC 7628): the client shows a token that another server made.
+//! SASL/OAUTHBEARER (RFC 7628): the client presents a token issued by an identity provider.
 //!
-//! Tokens are JWTs, signed ones or, for tests, [unsecured](UnsecuredTokens) ones. Nothing is fetched here: the time and
-//! the keys come in as arguments.
+//! Tokens are JWTs, either signed or, for testing, [unsecured](UnsecuredTokens). This module does no I/O: the current
+//! time and the keys are passed in as arguments.
 
 mod assertion;
 mod grant;
@@ -26,26 +26,26 @@ pub use renewal::{LoginRetry, TokenLife, TokenRenewal};
 pub use signed::SignedTokens;
 pub use unsecured::{UnsecuredTokens, unsecured_token};
 
-/// Why a client is refused. No error has the token in it.
+/// An OAUTHBEARER authentication failure. Errors never contain the token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OAuthError {
     /// The client's message is malformed.
-    #[error("the message of OAUTHBEARER is malformed: {0}")]
+    #[error("malformed OAUTHBEARER message: {0}")]
     Message(&'static str),
-    /// The client wants to be another than the one that the token is for.
-    #[error("the client asks to act as another user than the one that its token is for")]
+    /// The authorization id differs from the token's principal.
+    #[error("the requested authorization id differs from the token's principal")]
     OtherUser,
-    /// The token cannot be accepted.
-    #[error("the token is refused: {0}")]
+    /// The token is invalid.
+    #[error("invalid token: {0}")]
     Token(String),
-    /// No key fits the token. The keys may have changed since they were fetched.
-    #[error("the token is signed with key `{0}`, which is not among the known ones")]
+    /// No key matches the token. The keys may have been rotated since they were fetched.
+    #[error("the token is signed with unknown key `{0}`")]
     UnknownKey(String),
-    /// The token does not allow enough.
-    #[error("the token does not have all of the scope {0:?}")]
+    /// The token's scope is insufficient.
+    #[error("the token lacks part of the required scope {0:?}")]
     Scope(Vec<String>),
-    /// An identity provider has answered with something else than a token.
-    #[error("the answer cannot be used: {0}")]
+    /// The identity provider's response contains no token.
+    #[error("invalid response from the identity provider: {0}")]
     Answer(String),
 }
 
@@ -54,7 +54,8 @@ impl OAuthError {
         Self::Token(why.into())
     }
 
-    /// What to answer before the client is refused; its next message is a single byte 1. `None`: refuse it at once.
+    /// The error response to send before failing authentication; the client acknowledges it with a single 0x01 byte.
+    /// `None` means fail immediately.
     pub fn answer(&self) -> Option<Vec<u8>> {
         let answer = match self {
             Self::Message(_) | Self::OtherUser | Self::Answer(_) => return None,
@@ -67,20 +68,20 @@ impl OAuthError {
     }
 }
 
-/// A text of another side for a message: on one line and not too long.
+/// Sanitizes untrusted text for an error message: one line of at most 100 characters.
 fn shown(text: &str) -> String {
     text.chars().take(100).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// What a valid token says.
+/// The claims of a validated token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuthToken {
-    /// The name of the principal.
+    /// The principal name.
     pub user: String,
-    /// What the token is meant for.
+    /// The token's scope.
     pub scope: BTreeSet<String>,
-    /// Until when it is valid; the client has to authenticate again by then.
+    /// The expiration time; the client must re-authenticate by then.
     pub expires: WallTime,
-    /// When it was made.
+    /// The time the token was issued.
     pub issued: Option<WallTime>,
 }

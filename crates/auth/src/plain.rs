@@ -1,4 +1,4 @@
-//! SASL/PLAIN (RFC 4616): the client sends its name and its password, so it needs TLS around it.
+//! SASL/PLAIN (RFC 4616). The client sends its password in clear text, so use it only over TLS.
 
 use std::fmt;
 
@@ -8,39 +8,43 @@ use subtle::ConstantTimeEq;
 
 use crate::JaasModule;
 
-/// Passwords of up to so many bytes are all compared with the same work, as is one that does not exist.
+/// Passwords are padded to this length, so comparing any password up to this size, or a missing one, takes the same
+/// time.
 const ROOM: usize = 256;
 
-/// Why a client is refused.
+/// A PLAIN authentication failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlainError {
-    /// The message is not three texts with zero bytes between them.
-    #[error("the message of PLAIN is malformed: it needs an empty text, the user and the password")]
+    /// The message is not three NUL-separated strings.
+    #[error(
+        "malformed PLAIN message: expected an optional authorization id, a username and a password, separated \
+         by NUL bytes"
+    )]
     Malformed,
-    /// There is no user in it.
-    #[error("the client sends no user name")]
+    /// The username is empty.
+    #[error("username not specified")]
     NoUser,
-    /// There is no password in it.
-    #[error("the client sends no password")]
+    /// The password is empty.
+    #[error("password not specified")]
     NoPassword,
-    /// Unknown user or wrong password; which one is not told.
-    #[error("the user is unknown or the password is wrong")]
+    /// Unknown user or wrong password; the error does not reveal which.
+    #[error("invalid username or password")]
     Credentials,
-    /// The client wants to be another than the one whose password it has.
-    #[error("the client asks to act as another user than the one it authenticates as")]
+    /// The authorization id differs from the username.
+    #[error("the requested authorization id differs from the username")]
     OtherUser,
 }
 
 type Digest256 = [u8; 32];
 
-/// The one message of a client. The server's answer is empty.
+/// The client's only message. The server's response is empty.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PlainMessage {
-    /// Whom the client wants to act as; usually empty.
+    /// The authorization id; usually empty.
     pub acts_as: String,
-    /// The user.
+    /// The username.
     pub user: String,
-    /// Its password.
+    /// The password.
     pub password: Secret,
 }
 
@@ -51,21 +55,21 @@ impl fmt::Debug for PlainMessage {
 }
 
 impl PlainMessage {
-    /// For a client.
+    /// Creates a client message.
     pub fn new(user: &str, password: Secret) -> Self {
         Self { acts_as: String::new(), user: user.to_owned(), password }
     }
 
-    /// The bytes to send.
+    /// Serializes the message.
     pub fn to_bytes(&self) -> Vec<u8> {
         [&self.acts_as, &self.user, self.password.expose()].join("\0").into_bytes()
     }
 
-    /// Reads what a client sent.
+    /// Parses a client message.
     ///
     /// # Errors
     ///
-    /// The message is malformed, or a part of it is missing.
+    /// Fails if the message is malformed, or the username or password is empty.
     pub fn parse(bytes: &[u8]) -> Result<Self, PlainError> {
         let text = std::str::from_utf8(bytes).map_err(|_| PlainError::Malformed)?;
         let mut parts = text.split('\0');
@@ -83,22 +87,23 @@ impl PlainMessage {
         Ok(Self { acts_as: acts_as.to_owned(), ..Self::new(user, password.into()) })
     }
 
-    /// Checks the password against the one that is known; `None` if the user is not.
+    /// Checks the password against `known`, which is `None` for an unknown user.
     ///
     /// # Errors
     ///
-    /// The client is refused.
+    /// Fails if the credentials are invalid or the authorization id differs from the username.
     pub fn check(&self, known: Option<&Secret>) -> Result<(), PlainError> {
         self.check_by(known, digest)
     }
 
-    /// With the function that hashes the pieces of a text.
+    /// Like `check`, with an injectable hash function.
     fn check_by(
         &self,
         known: Option<&Secret>,
         mut digest: impl FnMut([&[u8]; 3]) -> Digest256,
     ) -> Result<(), PlainError> {
-        // Digests have one length, and so have the texts, so the time tells neither of the password nor of the user.
+        // The padded inputs and the digests have fixed lengths, so timing reveals neither the password nor whether the
+        // user exists.
         let mut digest = |text: &str| {
             let zeros = [0; ROOM];
             let zeros = zeros.get(text.len()..).unwrap_or_default();
@@ -116,11 +121,11 @@ impl PlainMessage {
         }
     }
 
-    /// Checks the password against options such as `user_alice="secret"` of the broker's login module.
+    /// Checks the password against the options of the broker's login module, such as `user_alice="secret"`.
     ///
     /// # Errors
     ///
-    /// The client is refused.
+    /// Fails if the credentials are invalid or the authorization id differs from the username.
     pub fn check_against(&self, module: &JaasModule) -> Result<(), PlainError> {
         self.check(module.option(&format!("user_{}", self.user)))
     }
@@ -137,7 +142,7 @@ mod tests {
     #[test]
     fn an_unknown_user_costs_what_a_wrong_password_costs() {
         let message = PlainMessage::new("alice", "wrong".into());
-        // How many bytes are hashed each time.
+        // The number of bytes hashed by each call.
         let work = |known: Option<Secret>| {
             let mut work = Vec::new();
             let result = message.check_by(known.as_ref(), |pieces| {

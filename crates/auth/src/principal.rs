@@ -1,4 +1,4 @@
-//! Who a client is, in Kafka's form `User:alice`.
+//! Principals in Kafka's `User:alice` form.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -6,28 +6,29 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A type and a name, such as `User:alice`. A clone is cheap.
+/// A principal type and name, such as `User:alice`. Cheap to clone.
 #[derive(Clone)]
 pub struct Principal {
-    /// As Kafka prints it, so that comparing and looking up needs no other text.
+    /// The full `type:name` string, so that comparisons and lookups need no formatting.
     text: Arc<str>,
-    /// Where the colon is.
+    /// The byte index of the colon.
     colon: usize,
-    /// Of the text: a client is looked up with each of its requests.
+    /// The cached hash of `text`, because the principal is looked up on every request.
     hash: u64,
 }
 
-/// The text has no colon between type and name.
+/// The string has no colon between type and name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no principal: write its type and its name, such as `User:alice`")]
+#[error("`{0}` is not a valid principal: expected a type and a name, such as `User:alice`")]
 pub struct InvalidPrincipal(String);
 
 impl Principal {
-    /// The type that all of Kafka's own mechanisms give.
+    /// The principal type assigned by all of Kafka's built-in mechanisms.
     pub const USER_TYPE: &str = "User";
 
     fn new(text: Arc<str>, colon: usize) -> Self {
-        // Without a seed, so that it is the same everywhere: administrators choose who is in a table.
+        // Unseeded, so the hash is the same everywhere. This is safe because only administrators choose the table's
+        // keys.
         let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
         Self { text, colon, hash: hasher.finish() }
@@ -38,7 +39,7 @@ impl Principal {
         Self::new(format!("{}:{name}", Self::USER_TYPE).into(), Self::USER_TYPE.len())
     }
 
-    /// A client that has not said who it is.
+    /// `User:ANONYMOUS`, the principal of an unauthenticated client.
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
@@ -48,17 +49,17 @@ impl Principal {
         Self::user("*")
     }
 
-    /// What stands before the colon.
+    /// The principal type, before the colon.
     pub fn kind(&self) -> &str {
         self.text.get(..self.colon).unwrap_or_default()
     }
 
-    /// What stands after the colon.
+    /// The name, after the colon.
     pub fn name(&self) -> &str {
         self.text.get(self.colon.saturating_add(1)..).unwrap_or_default()
     }
 
-    /// The whole, as Kafka prints it.
+    /// The full `type:name` string.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -68,11 +69,11 @@ impl Principal {
         self.as_str() == "User:*"
     }
 
-    /// Parses `super.users`: principals with semicolons between them, because names of TLS have commas.
+    /// Parses `super.users`. Principals are separated by semicolons because distinguished names contain commas.
     ///
     /// # Errors
     ///
-    /// One of them has no type.
+    /// Fails if a principal has no type.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidPrincipal> {
         text.split(';').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
     }
@@ -125,7 +126,7 @@ impl Hash for Principal {
     }
 }
 
-/// A hasher for principals alone: it returns the hash that they know.
+/// A hasher only for principals: it passes through their cached hash.
 #[derive(Default)]
 pub(crate) struct KnownHash(u64);
 
@@ -161,7 +162,7 @@ mod tests {
         let error = "alice".parse::<Principal>().unwrap_err().to_string();
         assert_eq!(
             error,
-            "`alice` is no principal: write its type and its name, such as `User:alice`"
+            "`alice` is not a valid principal: expected a type and a name, such as `User:alice`"
         );
     }
 

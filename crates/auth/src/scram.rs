@@ -1,7 +1,7 @@
-//! SCRAM (RFC 5802 and 7677): both sides prove that they know a password, and neither sends it.
+//! SASL/SCRAM (RFC 5802 and 7677): both sides prove knowledge of a password without sending it.
 //!
-//! Each side is a chain of values: a message goes in, the answer and the next value come out. Random bytes come in as
-//! arguments. Names and passwords are not normalised (SASLprep), as in Kafka.
+//! Each side is a typestate machine: a step consumes a message and returns the response and the next state. Random
+//! bytes are passed in as arguments. As in Kafka, names and passwords are not normalized with SASLprep.
 
 mod client;
 mod message;
@@ -16,16 +16,16 @@ use sha2::{Digest, Sha256, Sha512};
 pub use client::{ScramClient, ScramVerifier};
 pub use server::{ScramChallenge, ScramDecoy, ScramServer};
 
-/// Fewer iterations are refused by both sides.
+/// The minimum iteration count that clients and servers accept.
 pub const MIN_SCRAM_ITERATIONS: u32 = 4_096;
 
-/// More iterations are refused by clients: a server could keep them busy for hours.
+/// The maximum iteration count that a client accepts; without a limit, a server could keep it busy for hours.
 const MAX_ITERATIONS: u32 = 1_000_000;
 
-/// Random bytes of a nonce.
+/// The random bytes for a nonce.
 pub type NonceBytes = [u8; 24];
 
-/// Which hash function is used.
+/// A SCRAM mechanism, which determines the hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ScramMechanism {
     /// `SCRAM-SHA-256`.
@@ -34,39 +34,41 @@ pub enum ScramMechanism {
     Sha512,
 }
 
-/// Why an exchange of messages failed.
+/// A SCRAM authentication failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// Unknown user or wrong password; which one is not told.
-    #[error("the user is unknown or the password is wrong")]
+    /// Unknown user or wrong password; the error does not reveal which.
+    #[error("invalid username or password")]
     Credentials,
-    /// The client wants to be another than the one whose password it has.
-    #[error("the client asks to act as another user than the one it authenticates as")]
+    /// The authorization id differs from the username.
+    #[error("the requested authorization id differs from the username")]
     OtherUser,
-    /// A message is not as the RFC wants it.
-    #[error("the {message} message of SCRAM is malformed: {what}")]
+    /// A message violates the RFC.
+    #[error("the {message} SCRAM message is malformed: {what}")]
     Malformed {
-        /// Which message.
+        /// The name of the malformed message.
         message: &'static str,
-        /// What is wrong with it.
+        /// The reason it is malformed.
         what: &'static str,
     },
-    /// The number of iterations is too small to protect the password, or too large to be computed.
-    #[error("{0} iterations are outside of {MIN_SCRAM_ITERATIONS} to {MAX_ITERATIONS}")]
+    /// The iteration count is too low to protect the password, or too high to compute.
+    #[error("iteration count {0} is outside the range {MIN_SCRAM_ITERATIONS} to {MAX_ITERATIONS}")]
     Iterations(u32),
-    /// The server says so.
-    #[error("the server refuses: {0}")]
+    /// The server returned an error.
+    #[error("the server rejected authentication: {0}")]
     Refused(String),
-    /// What answers does not know the user's credential, so it is not the server.
-    #[error("the server does not prove that it knows the user: it may be another one")]
+    /// The server's signature is invalid: the peer does not have the user's credential.
+    #[error(
+        "invalid server signature: the peer does not have the user's credential and may be an impostor"
+    )]
     Server,
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All mechanisms.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Kafka's code, in requests and in metadata.
+    /// The code used in requests and metadata records.
     pub const fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -74,12 +76,12 @@ impl ScramMechanism {
         }
     }
 
-    /// From Kafka's code.
+    /// Converts from the protocol code.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.code() == code)
     }
 
-    /// The name that a SASL handshake uses.
+    /// The mechanism name used in the SASL handshake.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -87,12 +89,12 @@ impl ScramMechanism {
         }
     }
 
-    /// From the name that a SASL handshake uses.
+    /// Converts from the SASL mechanism name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    /// Length of keys, signatures and proofs.
+    /// The length of keys, signatures and proofs, in bytes.
     pub const fn key_len(self) -> usize {
         match self {
             Self::Sha256 => 32,
@@ -100,7 +102,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The RFC's `Hi`: the password, salted and hashed this many times. It takes milliseconds.
+    /// The RFC's `Hi` function: salts the password and hashes it `iterations` times. Takes milliseconds.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut salted = vec![0; self.key_len()];
         match self {
@@ -118,7 +120,7 @@ impl ScramMechanism {
     }
 
     fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
-        // A key of any length is taken, so there is always a result.
+        // HMAC accepts keys of any length, so this cannot fail.
         match self {
             Self::Sha256 => Hmac::<Sha256>::new_from_slice(key)
                 .map(|mac| mac.chain_update(message).finalize().into_bytes().to_vec()),
@@ -135,27 +137,27 @@ impl fmt::Display for ScramMechanism {
     }
 }
 
-/// What a server keeps of a password: enough to check it, and not to log in with it.
+/// A stored SCRAM credential: sufficient to verify a password, but not to authenticate with it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Random bytes that are no secret.
+    /// The random salt, which is not secret.
     pub salt: Vec<u8>,
-    /// Checks what clients prove.
+    /// Verifies client proofs.
     pub stored_key: Vec<u8>,
-    /// Proves to clients that the server knows them.
+    /// Computes the server signature, which authenticates the server to clients.
     pub server_key: Vec<u8>,
-    /// How many times the password was hashed.
+    /// The iteration count.
     pub iterations: u32,
 }
 
 impl ScramCredential {
-    /// From a password and random bytes.
+    /// Derives a credential from a password and a salt.
     pub fn new(mechanism: ScramMechanism, password: &[u8], salt: &[u8], iterations: u32) -> Self {
         let salted = mechanism.salted_password(password, salt, iterations);
         Self::from_salted(mechanism, &salted, salt, iterations)
     }
 
-    /// From a salted password, which is what clients send to have a credential made.
+    /// Derives a credential from a salted password, which is what clients send to create one.
     pub fn from_salted(
         mechanism: ScramMechanism,
         salted_password: &[u8],
@@ -171,7 +173,7 @@ impl ScramCredential {
     }
 }
 
-/// Without the keys: with them, another program can pretend to be the server.
+/// Omits the keys, which would allow impersonating the server.
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let iterations = &self.iterations;

@@ -1,6 +1,6 @@
-//! The authorizer against a list of ACLs that is gone through one by one, after any changes.
+//! Compares the authorizer with a linear scan of the ACLs after arbitrary changes.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail so")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const OPERATIONS: [Operation; 6] = [
 ];
 const TYPES: [ResourceType; 2] = [ResourceType::Topic, ResourceType::Group];
 
-/// Kafka's rules, as its documentation says them.
+/// A reference model of Kafka's documented rules.
 struct Naive {
     acls: BTreeMap<Uuid, Acl>,
     allows_by_default: bool,
@@ -73,7 +73,7 @@ impl Naive {
                 || self.allows_by_default && of_resource().next().is_none())
     }
 
-    /// The steps of the default method in Kafka's `Authorizer`.
+    /// Mirrors the default method of Kafka's `Authorizer` interface.
     fn authorize_by_type(
         &self,
         client: Client<'_>,
@@ -139,14 +139,14 @@ fn ids() -> impl Strategy<Value = Uuid> {
 /// Ids to remove, and ACLs to add.
 type Change = (Vec<Uuid>, Vec<(Uuid, Acl)>);
 
-/// Changes that come one after the other.
+/// Generates a sequence of changes.
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     let change = (prop::collection::vec(ids(), 0..4), prop::collection::vec((ids(), acls()), 0..6));
     prop::collection::vec(change, 1..6)
 }
 
 fn compare(naive: &Naive, authorizer: &Authorizer) {
-    // The long ones differ only behind the letters that an index has.
+    // The long names differ only after the eight bytes that the index covers.
     let names = [
         "a",
         "b",
@@ -196,7 +196,7 @@ fn compare_one(naive: &Naive, authorizer: &Authorizer, client: Client<'_>, actio
     if let Decision::Allowed(acl) | Decision::Denied(acl) = decision {
         assert!(acls.contains(&acl));
     }
-    // What is said to be missing is enough.
+    // Removing the reported denials and adding the missing ACL is sufficient.
     let obstacles = authorizer.obstacles(client, action);
     assert_eq!(obstacles == Default::default(), expected);
     let removed = naive.acls.iter().filter(|(_, acl)| obstacles.denials.contains(acl));

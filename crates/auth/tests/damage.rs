@@ -1,7 +1,7 @@
-//! Damaged messages and texts: parsers return an error or something else, and never panic; no client gets in, and no
-//! secret gets out.
+//! Corrupt input: parsers may return an error or a different value, but never panic, authenticate a client or leak a
+//! secret.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail so")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 mod shared;
 
@@ -19,7 +19,7 @@ use shared::{MARK, damaged, damaged_text, hides_secrets};
 const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
 fn with_random(test: &str, check: impl Fn(&mut Random)) {
-    shared::with_random("damage", test, 2_000, check);
+    shared::with_random("corruption", test, 2_000, check);
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn scram_lets_no_client_in_with_a_damaged_message() {
         assert!(other == proof || server.clone().finish(&other).is_err());
         let other = damaged(&answer, random);
         assert!(other == answer || verifier.clone().verify(&other).is_err());
-        // Rarely, because it hashes the password if the challenge can still be read.
+        // Only occasionally, because a challenge that still parses makes the client hash the password.
         if random.once_in(50) {
             hides_secrets(&client.clone().answer(&damaged(&challenge, random)).map(|(_, v)| v));
         }
@@ -52,13 +52,13 @@ fn other_messages_do_no_harm() {
     let oauth = OAuthMessage::new(format!("a.{MARK}.c").into(), extensions).unwrap().to_bytes();
     with_random("other_messages", |random| {
         let message = PlainMessage::parse(&damaged(&plain, random));
-        // Damage may also put the password where the user's name was.
+        // Corruption may move the password into the username field.
         if !message.as_ref().is_ok_and(|message| message.user.contains(MARK)) {
             hides_secrets(&message);
         }
         let message = OAuthMessage::parse(&damaged(&oauth, random));
         hides_secrets(&message);
-        // What can be read can be written, and is read the same again.
+        // Any message that parses must round-trip.
         if let Ok(message) = message {
             assert_eq!(OAuthMessage::parse(&message.to_bytes()), Ok(message));
         }
@@ -111,7 +111,7 @@ fn login_modules_hide_their_values() {
     with_random("login_modules", |random| {
         let modules = JaasModule::parse_all(&damaged_text(&text, random));
         match &modules {
-            // Damage may also make a name of a value.
+            // Corruption may turn a value into a name.
             Ok(modules) if modules.iter().any(has_marked_name) => {}
             _ => hides_secrets(&modules),
         }

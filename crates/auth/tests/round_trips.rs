@@ -1,6 +1,6 @@
-//! What one side writes, the other reads: messages, login modules, principals and the words of ACLs, of any letters.
+//! Round-trip tests with arbitrary characters for SASL messages, login modules, principals and ACL enum names.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail so")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 mod shared;
 
@@ -20,7 +20,7 @@ fn with_random(test: &str, own: u64, check: impl Fn(&mut Random)) {
     shared::with_random("round_trips", test, own, check);
 }
 
-/// The text, or one that differs from it in a letter.
+/// Returns `text`, possibly with one character inserted or removed.
 fn maybe_other(text: &str, random: &mut Random) -> String {
     let mut letters: Vec<char> = text.chars().collect();
     let at = random.index(letters.len() + 1);
@@ -53,7 +53,7 @@ fn plain_takes_the_right_password_alone() {
     });
 }
 
-/// Without zero bytes, which no password has in SCRAM: HMAC takes `x` and `x\0` for the same key.
+/// The passwords contain no NUL bytes, because HMAC treats `x` and `x\0` as the same key.
 #[test]
 fn scram_takes_the_right_password_alone() {
     let decoy = ScramDecoy::new(b"of all brokers", 4_096);
@@ -97,7 +97,7 @@ fn tokens_arrive_with_their_extensions() {
     });
 }
 
-/// As JAAS wants a text in quotes.
+/// Quotes and escapes a string for JAAS.
 fn quoted(text: &str) -> String {
     let text = text.replace('\\', r"\\").replace('"', "\\\"");
     format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
@@ -160,7 +160,7 @@ fn principals_and_rules_keep_any_name() {
             let list: Vec<&str> = written.iter().map(Principal::as_str).collect();
             assert_eq!(Principal::parse_list(&list.join(" ; ")), Ok(written));
         }
-        // A rule for one name, with another as its replacement.
+        // A rule that maps one name to another.
         let (from, to) = (format!("CN={}", names[0]), text(random, 9));
         let pattern = regex::escape(&from).replace('/', r"\/");
         let replacement: String = to.chars().flat_map(|letter| ['\\', letter]).collect();

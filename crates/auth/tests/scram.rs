@@ -1,6 +1,6 @@
-//! Exchanges of SCRAM messages from outside: good ones and bad ones. What damage does is in `damage.rs`.
+//! Valid and invalid SCRAM exchanges through the public API. Corrupt messages are covered in `corruption.rs`.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail so")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use ottla_auth::{
     NonceBytes, ScramClient, ScramCredential, ScramDecoy, ScramError, ScramMechanism, ScramServer,
@@ -17,7 +17,7 @@ fn decoy() -> ScramDecoy {
     ScramDecoy::new(b"of all brokers", 4_096)
 }
 
-/// Whether a client with this name and password gets in, if the server knows this credential.
+/// Runs an exchange against a server that stores `credential`. Returns the challenge and the result.
 fn log_in(
     user: &str,
     password: &str,
@@ -43,12 +43,12 @@ fn an_unknown_user_sees_what_a_wrong_password_shows() {
     let (unknown, result) = log_in("bob", "secret", None);
     assert_eq!(result, Err(ScramError::Credentials));
     assert_eq!(unknown.len(), known.len());
-    // Each time the same salt, and another one for each name.
+    // The decoy salt is stable for a name and differs between names.
     assert_eq!(log_in("bob", "other", None).0, unknown);
     assert_ne!(log_in("eve", "other", None).0, unknown);
 }
 
-/// Each hash is an allocation, so that their number tells how many there are.
+/// Each hash allocates, so the allocation count measures the number of hashes.
 #[test]
 fn an_unknown_user_costs_what_a_wrong_password_costs() {
     for mechanism in ScramMechanism::ALL {
@@ -101,7 +101,8 @@ fn too_few_iterations_are_refused_by_both_sides() {
     assert_eq!(error, ScramError::Iterations(4_095));
     let nonce = message.rsplit(|&byte| byte == b'=').next().unwrap();
     let nonce = String::from_utf8_lossy(nonce);
-    for (iterations, expected) in [(4_095, "4095 iterations"), (u32::MAX, "4294967295 iterations")]
+    for (iterations, expected) in
+        [(4_095, "iteration count 4095 "), (u32::MAX, "iteration count 4294967295 ")]
     {
         let challenge = format!("r={nonce}more,s=c2FsdA==,i={iterations}");
         let error = client.clone().answer(challenge.as_bytes()).unwrap_err();

@@ -1,6 +1,6 @@
-//! Ten times the input is about ten times the work, counted in allocated bytes.
+//! Checks that parsing cost, measured in allocated bytes, grows linearly with the input size.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail so")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_auth::{
@@ -68,7 +68,7 @@ fn word(text: &str) {
 
 type Parser = fn(&str);
 
-/// Parsers, and inputs of which the second part is repeated.
+/// Each parser with an input of three parts, the second of which is repeated.
 const INPUTS: [(Parser, [&str; 3]); 30] = [
     (plain, ["\0a\0", "b", ""]),
     (plain, ["", "\0", ""]),

@@ -1,7 +1,8 @@
-//! Who a client is: by SASL, by its certificate, or anonymous.
+//! Client authentication: SASL, TLS client certificates, or anonymous.
 //!
-//! On a listener with SASL a client sends SaslHandshake and then the messages of a mechanism, before anything but
-//! ApiVersions. If its time is limited it may do so again, to stay longer (KIP-368). [`crate::api::sasl`] has the requests.
+//! On a SASL listener, a client must send SaslHandshake and complete the mechanism's exchange before any request other
+//! than ApiVersions. If its session lifetime is limited, it may re-authenticate to extend it (KIP-368). The request
+//! handlers are in [`crate::api::sasl`].
 
 mod exchange;
 mod issuer;
@@ -29,48 +30,50 @@ pub(crate) use issuer::Issuer;
 use kerberos::Kerberos;
 pub(crate) use metrics::Outcome;
 
-/// Who a client is, and from where it comes.
+/// A client's principal and host.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) principal: Principal,
-    /// Whether it has proved that by a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub(crate) by_token: bool,
-    /// Its address, as ACLs write it.
+    /// The client's address, in the form used in ACLs.
     pub(crate) host: String,
 }
 
-/// How far a client has come.
+/// The authentication state of a connection.
 #[derive(Debug)]
 pub(crate) enum Access {
-    /// It may ask for anything; the authorizer decides what it may do.
+    /// The client may send any request, subject to authorization.
     Granted {
         identity: Arc<Identity>,
-        /// When it must have authenticated again.
+        /// The deadline for re-authentication.
         until: Option<MonoTime>,
-        /// How it has authenticated, if by SASL.
+        /// The SASL mechanism, if the client authenticated with SASL.
         mechanism: Option<Mechanism>,
     },
-    /// It has to begin with SaslHandshake.
+    /// The client must start with SaslHandshake.
     Expected,
-    /// It may ask for nothing, for this reason: it has failed, or no rule turns the name in its certificate into a user.
+    /// All requests are rejected for this reason: authentication failed, or no rule maps the certificate's name to a
+    /// principal.
     Refused(String),
-    /// It sends the messages of a mechanism.
+    /// A SASL exchange is in progress.
     Exchanging {
         exchange: Exchange,
         mechanism: Mechanism,
-        /// Whether they come as SaslAuthenticate requests; they do after SaslHandshake of version 1.
+        /// Whether the messages are wrapped in SaslAuthenticate requests, as they are after a version 1 SaslHandshake.
         framed: bool,
-        /// Who it was before and by which mechanism, if it authenticates again.
+        /// The previous identity and mechanism, during re-authentication.
         before: Option<(Arc<Identity>, Mechanism)>,
     },
 }
 
-/// Least time between two repeated logins on one connection, each of which costs the broker a signature or hashes.
+/// Minimum interval between re-authentications on a connection, since each costs the broker a signature check or
+/// hashing.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Access {
-    /// Whether the client may begin to log in. As in Kafka, one that may stay for ever has no reason to do so again, and
-    /// others may once a second; `renewed` is when it last did.
+    /// Whether the client may start authenticating. As in Kafka, a session that never expires cannot re-authenticate,
+    /// and other sessions can once per second. `last_reauth` is when this one last did.
     pub(crate) fn takes_login(&self, renewed: Option<MonoTime>, now: MonoTime) -> bool {
         match self {
             Self::Expected => true,
@@ -81,7 +84,7 @@ impl Access {
         }
     }
 
-    /// Who the client is, if it may send this request now.
+    /// Returns the client's identity if it may send this API now.
     pub(crate) fn admit(
         &self,
         api: ApiKey,
@@ -101,7 +104,7 @@ impl Access {
         }
     }
 
-    /// Who the client is, if its session is valid now; `sent` names its request for the error.
+    /// Returns the client's identity if its session is valid now. `request_name` is used in the error message.
     pub(crate) fn authenticated(
         &self,
         sent: &str,
@@ -110,24 +113,24 @@ impl Access {
         match self {
             Self::Refused(reason) => Err(reason.clone().into()),
             Self::Granted { until: Some(until), .. } if *until < now => {
-                Err("the client did not authenticate again in time".into())
+                Err("the SASL session expired before the client re-authenticated".into())
             }
             Self::Granted { identity, .. } => Ok(identity.clone()),
-            // A re-authentication that was never completed must not keep the earlier identity.
+            // An incomplete re-authentication must not keep the previous identity.
             Self::Expected | Self::Exchanging { .. } => {
-                Err(format!("{sent} before the client has authenticated").into())
+                Err(format!("received {sent} before authentication completed").into())
             }
         }
     }
 }
 
-/// Whether a client may use an API before it has authenticated.
+/// Whether an API is allowed before authentication.
 pub(crate) fn is_of_access(api: ApiKey) -> bool {
     matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
 impl Identity {
-    /// A client that is not known yet.
+    /// The identity of a client that has not authenticated yet.
     fn unknown() -> Arc<Self> {
         static UNKNOWN: LazyLock<Arc<Identity>> = LazyLock::new(|| {
             let (principal, host) = (Principal::anonymous(), String::new());
@@ -137,17 +140,17 @@ impl Identity {
     }
 }
 
-/// How clients of one listener authenticate.
+/// The authentication setup of one listener.
 #[derive(Debug)]
 pub(crate) struct Login {
-    /// What it was made from.
+    /// The settings that this was built from.
     settings: ListenerSecurity,
     mechanisms: Vec<Mechanism>,
-    /// Login modules by the name of their mechanism.
+    /// Login modules by mechanism name.
     modules: BTreeMap<String, Vec<JaasModule>>,
-    /// Keys of this broker, if tickets are taken.
+    /// This broker's Kerberos credentials, if GSSAPI is enabled.
     kerberos: Option<Kerberos>,
-    /// Whose tokens are taken; without it, unsecured ones.
+    /// The identity provider for OAUTHBEARER. Without one, unsecured tokens are accepted.
     issuer: Option<Arc<Issuer>>,
     max_reauth: BTreeMap<String, Duration>,
     receive_max: usize,
@@ -162,14 +165,15 @@ impl Login {
     ) -> Result<Self, String> {
         let sasl = &security.sasl;
         let wrong = |key: &str, error: &dyn std::fmt::Display| {
-            format!("{key} of listener {listener} cannot be used: {error}")
+            format!("invalid {key} for listener {listener}: {error}")
         };
         let with_sasl = security.protocol.has_sasl();
         let offered = sasl.mechanisms.iter().filter(|_| with_sasl);
         let mechanisms = offered.map(|name| {
             let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
             Mechanism::from_name(name).ok_or_else(|| {
-                let error = format!("{name} is not supported; {known} are");
+                let error =
+                    format!("{name} is not supported; the supported mechanisms are {known}");
                 wrong("sasl.enabled.mechanisms", &error)
             })
         });
@@ -182,7 +186,7 @@ impl Login {
         let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
         let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
         let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
-        // The keys that were fetched must outlast an outage of the provider.
+        // Keep the cached JWKS, which must survive an outage of the identity provider.
         let is_same = |old: &&Self| {
             old.settings.sasl.issuer == sasl.issuer
                 && old.modules(Mechanism::OAuth).first() == module(Mechanism::OAuth)
@@ -199,8 +203,7 @@ impl Login {
             )
         });
         let kerberos = mechanisms.contains(&Mechanism::Kerberos).then(|| {
-            let missing =
-                "there is none for GSSAPI: it names the principal and the keytab of this node";
+            let missing = "GSSAPI requires a login module with this node's principal and keytab";
             Kerberos::new(module(Mechanism::Kerberos).ok_or(missing)?, &sasl.kerberos_rules)
         });
         let kerberos = kerberos.transpose();
@@ -215,24 +218,26 @@ impl Login {
             names: names.map_err(|error| wrong("ssl.principal.mapping.rules", &error))?,
         };
         if login.mechanisms.contains(&Mechanism::OAuth) && login.issuer.is_none() {
-            tracing::warn!(%listener, "OAUTHBEARER takes tokens without a signature, which every client can make: use it for tests only, or set sasl.oauthbearer.jwks.endpoint.url");
+            tracing::warn!(%listener, "OAUTHBEARER accepts unsigned tokens, which any client can forge: use this only for testing, or \
+                 set sasl.oauthbearer.jwks.endpoint.url");
         }
-        // Without users PLAIN refuses everyone, which is hardly meant.
+        // Without users, PLAIN rejects everyone, which is almost certainly a mistake.
         if login.mechanisms.contains(&Mechanism::Plain) && !login.modules.contains_key("PLAIN") {
             let name = listener.to_lowercase();
             return Err(format!(
-                "listener {listener} offers PLAIN, but no users: set listener.name.{name}.plain.sasl.jaas.config"
+                "listener {listener} enables PLAIN but has no users: set \
+                 listener.name.{name}.plain.sasl.jaas.config"
             ));
         }
         Ok(login)
     }
 
-    /// Names of the mechanisms, as SaslHandshake answers them.
+    /// The mechanism names, as returned in the SaslHandshake response.
     pub(crate) fn mechanisms(&self) -> impl Iterator<Item = &'static str> {
         self.mechanisms.iter().map(|mechanism| mechanism.name())
     }
 
-    /// The mechanism of this name, if the listener offers it.
+    /// The mechanism with this name, if it is enabled on the listener.
     pub(crate) fn mechanism(&self, name: &str) -> Option<Mechanism> {
         Mechanism::from_name(name).filter(|mechanism| self.mechanisms.contains(mechanism))
     }
@@ -242,17 +247,17 @@ impl Login {
         self.modules.get(mechanism.name()).map_or(&[], Vec::as_slice)
     }
 
-    /// Keys of this broker, if tickets are taken.
+    /// This broker's Kerberos credentials, if GSSAPI is enabled.
     pub(crate) fn kerberos(&self) -> Option<&Kerberos> {
         self.kerberos.as_ref()
     }
 
-    /// The identity provider whose tokens are taken.
+    /// The identity provider whose tokens are accepted.
     pub(crate) fn issuer(&self) -> Option<&Issuer> {
         self.issuer.as_deref()
     }
 
-    /// For how long a client may stay that has proved who it is.
+    /// The session lifetime of an authenticated client; `None` if unlimited.
     pub(crate) fn lifetime(
         &self,
         mechanism: Mechanism,
@@ -264,37 +269,37 @@ impl Login {
             let millis = expires.as_millis().saturating_sub(now.as_millis());
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });
-        // As in Kafka, the end of a token counts also without `connections.max.reauth.ms`.
+        // As in Kafka, token expiry applies even without `connections.max.reauth.ms`.
         set.into_iter().chain(left).min()
     }
 }
 
-/// By the name of each listener of this node; `None` for PLAINTEXT.
+/// The authentication setup of each of this node's listeners, by name; `None` for PLAINTEXT.
 type Logins = BTreeMap<String, Option<Arc<Login>>>;
 
-/// How clients of all listeners authenticate.
+/// The authentication setup of all listeners.
 #[derive(Debug)]
 pub(crate) struct Authentication {
     listeners: ArcSwap<Logins>,
-    /// Notified when they are replaced.
+    /// Notified when `listeners` is replaced.
     replaced: Notify,
     decoy: ScramDecoy,
     tokens: Option<TokenKey>,
-    /// Pause before a client learns that it is refused.
+    /// Delay before a failed authentication is reported to the client.
     pub(crate) refusal_delay: Duration,
 }
 
-/// Most users have credentials with so many iterations: Kafka's tools make them so.
+/// The iteration count of most SCRAM credentials, because it is the default in Kafka's tools.
 const USUAL_ITERATIONS: u32 = 4_096;
 
 impl Authentication {
-    /// Reads the settings of this node's listeners; `random` are random bytes that stay secret.
+    /// Reads the settings of this node's listeners. `random` must be secret random bytes.
     ///
     /// # Errors
-    /// A setting cannot be used. The text names it.
+    /// Fails if a setting is invalid; the message names the setting.
     pub(crate) fn new(config: &BrokerConfig, random: [u8; 32]) -> Result<Self, String> {
         let tokens = config.security.tokens.as_ref();
-        // Every broker of a cluster has the same secret, if there is one, and so invents the same credentials.
+        // All brokers share the token secret, if one is set, so they derive the same decoy credentials.
         let secret = tokens.map_or(&random[..], |tokens| tokens.secret.expose().as_bytes());
         let authentication = Self {
             listeners: ArcSwap::default(),
@@ -307,10 +312,10 @@ impl Authentication {
         Ok(authentication)
     }
 
-    /// Reads other settings for [`Self::replace`]. Listeners whose SASL settings are the same keep their state.
+    /// Reads new settings for [`Self::replace`]. Listeners whose SASL settings are unchanged keep their state.
     ///
     /// # Errors
-    /// As [`Self::new`].
+    /// Same as [`Self::new`].
     pub(crate) fn logins(&self, config: &BrokerConfig) -> Result<Logins, String> {
         let (current, all) = (self.listeners.load(), &config.security.listeners);
         let login = |(name, security): (&String, &ListenerSecurity)| {
@@ -331,20 +336,20 @@ impl Authentication {
         self.listeners.load().get(listener)?.clone()
     }
 
-    /// Authenticates by these settings from now on. Clients that have authenticated stay connected.
+    /// Uses these settings for future authentications. Authenticated clients stay connected.
     pub(crate) fn replace(&self, logins: Logins) {
         self.listeners.store(Arc::new(logins));
         self.replaced.notify_one();
     }
 
-    /// How clients of this listener authenticate, if it has SASL.
+    /// The listener's authentication setup, if it uses SASL.
     pub(crate) fn sasl(&self, listener: &str) -> Option<Arc<Login>> {
         self.login(listener).filter(|it| it.settings.protocol.has_sasl())
     }
 
-    /// How far a client has come that has just connected.
+    /// The authentication state of a new connection.
     pub(crate) fn first(&self, connection: &ConnectionContext) -> Access {
-        // A removed listener accepts for a moment longer, and one of the same name may have replaced it.
+        // A removed listener keeps accepting connections briefly, and another with the same name may have replaced it.
         let login = self.listeners.load().get(&*connection.listener).cloned();
         let protocol = |login: &Option<Arc<Login>>| {
             login.as_ref().map_or(SecurityProtocol::Plaintext, |it| it.settings.protocol)
@@ -352,21 +357,22 @@ impl Authentication {
         let Some(login) = login.filter(|it| protocol(it).has_tls() == connection.tls.is_some())
         else {
             return Access::Refused(
-                "the listener was removed, or its settings are not applied".to_owned(),
+                "the listener was removed, or its security settings have not been applied"
+                    .to_owned(),
             );
         };
-        // By the protocol and not by what is offered: without a mechanism there is no way in.
+        // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms must admit nobody.
         if protocol(&login).has_sasl() {
             return Access::Expected;
         }
-        // Without a name it must not pass for a client that has shown no certificate.
+        // A certificate with an unreadable name must not be treated like a missing certificate.
         if connection
             .tls
             .as_ref()
             .is_some_and(|tls| tls.name.is_none() && !tls.certificates.is_empty())
         {
             return Access::Refused(
-                "the name in the client's certificate cannot be read".to_owned(),
+                "failed to read the subject name of the client certificate".to_owned(),
             );
         }
         let certificate = connection.tls.as_ref().and_then(|tls| tls.name.as_deref());
@@ -384,12 +390,12 @@ impl Authentication {
         Access::Granted { identity, until: None, mechanism: None }
     }
 
-    /// Size of the largest request of a client that is not known yet.
+    /// Maximum request size before authentication.
     pub(crate) fn receive_max(&self, listener: &str) -> usize {
         self.login(listener).map_or(usize::MAX, |login| login.receive_max)
     }
 
-    /// What is known while a client of this mechanism is checked.
+    /// The context for one step of a SASL exchange with this mechanism.
     pub(crate) fn known<'a>(
         &'a self,
         (login, mechanism): (&'a Login, Mechanism),
@@ -403,7 +409,7 @@ impl Authentication {
         Known { modules, issuer, kerberos, image, decoy, nonce, now, tokens }
     }
 
-    /// Keeps fetching the keys of the current identity providers.
+    /// Keeps refreshing the JWKS of the current identity providers.
     pub(crate) async fn keep_keys(&self, clock: Clock) {
         loop {
             let listeners = self.listeners.load_full();
@@ -431,7 +437,7 @@ mod tests {
         layers.config().map_err(|errors| format!("{errors:?}"))
     }
 
-    /// How far a client has come that has just connected to the listener `IN`.
+    /// The authentication state of a new connection to listener `IN`.
     fn first(roles: &str, settings: &str) -> Result<Access, String> {
         let made = Authentication::new(&config(roles, settings)?, [0; 32])?;
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -443,7 +449,7 @@ mod tests {
         let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,C:PLAINTEXT\n";
         let access = first("broker", &format!("{map}sasl.enabled.mechanisms=SCRAM-SHA-256"));
         assert!(matches!(access, Ok(Access::Expected)), "{access:?}");
-        // Without a mechanism the node does not start, and would still let no client in.
+        // Without a mechanism the node refuses to start; even if it started, it would admit no client.
         let error = first("broker", &format!("{map}sasl.enabled.mechanisms=")).unwrap_err();
         assert!(error.contains("listener IN offers no SASL mechanism"), "{error}");
     }

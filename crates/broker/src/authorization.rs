@@ -1,7 +1,7 @@
-//! What clients may do, by the ACLs of the cluster.
+//! Authorizes requests against the cluster's ACLs.
 //!
-//! Every decision uses the ACLs of its own moment, so a request that has waited cannot use outdated ones. Handlers ask by
-//! the methods of [`RequestContext`]; [`table`] says what each API needs.
+//! Every decision uses the current ACLs, so a request that has waited never uses stale ones. Handlers authorize through
+//! the methods of [`RequestContext`]; [`table`] lists the permissions that each API requires.
 
 mod acls;
 mod audit;
@@ -27,7 +27,7 @@ pub use audit::AUDIT_LOGGER;
 use audit::{AuditLog, Entry};
 use table::Refused;
 
-/// The rules of the cluster; everything is allowed if there is no authorizer.
+/// The node's authorizer; everything is allowed if none is configured.
 #[derive(Debug)]
 pub(crate) struct Authorization(Option<Arc<Rules>>);
 
@@ -41,7 +41,7 @@ impl Authorization {
     /// Allows only super users until [`Self::complete_loading`].
     ///
     /// # Errors
-    /// `super.users` cannot be read.
+    /// Fails if `super.users` is malformed.
     pub(crate) fn new(config: Option<&AuthorizerConfig>) -> Result<Self, String> {
         let Some(config) = config else { return Ok(Self(None)) };
         let parse = |user: &String| {
@@ -52,29 +52,29 @@ impl Authorization {
         Ok(Self(Some(Arc::new(Rules { acls, audit: AuditLog::default() }))))
     }
 
-    /// Lets the ACLs decide, once the metadata has all that were committed before the node started.
+    /// Starts using the ACLs. Call this once the metadata includes all ACLs committed before the node started.
     pub(crate) fn complete_loading(&self) {
         self.0.iter().for_each(|rules| rules.acls.complete_loading());
     }
 
-    /// Whether others than super users can be allowed.
+    /// Whether the ACLs are loaded. Until then, only super users are allowed.
     pub(crate) fn is_loaded(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| rules.acls.is_loaded())
     }
 
-    /// Completes when that is so.
+    /// Completes when the ACLs are loaded.
     pub(crate) async fn loaded(&self) {
         if let Some(rules) = &self.0 {
             rules.acls.loaded().await;
         }
     }
 
-    /// Whether there is an authorizer.
+    /// Whether an authorizer is configured.
     pub(crate) fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Takes over changed ACLs, before the metadata with them is effective.
+    /// Applies ACL changes, before the metadata image that contains them is published.
     pub(crate) fn apply(&self, delta: &ImageDelta) {
         let Some(rules) = self.0.as_ref().filter(|_| !delta.acls.is_empty()) else { return };
         let removed = delta.acls.iter().filter(|(_, change)| change.new.is_none());
@@ -82,15 +82,15 @@ impl Authorization {
             let acl = change.new.as_ref()?;
             let read = acl_of(acl);
             if read.is_none() {
-                // An ACL that cannot be understood might forbid something.
-                tracing::error!(%id, ?acl, "this ACL has a code that is unknown here, and has no effect");
+                // Logged as an error because the ignored ACL might be a DENY rule.
+                tracing::error!(%id, ?acl, "ignoring ACL with an unknown code");
             }
             Some((*id, read?))
         });
         rules.acls.change(removed.map(|(id, _)| *id), added);
     }
 
-    /// The rights of a client for one request.
+    /// A client's permissions for one request.
     pub(crate) fn rights(
         &self,
         identity: Arc<Identity>,
@@ -101,7 +101,7 @@ impl Authorization {
     }
 }
 
-/// An ACL of the metadata; `None` if it has a code that is unknown here.
+/// Converts an ACL from the metadata; `None` if it contains an unknown code.
 pub(crate) fn acl_of(acl: &ottla_metadata::Acl) -> Option<Acl> {
     Some(Acl {
         resource_type: ResourceType::from_code(acl.resource_type).ok()?,
@@ -114,7 +114,7 @@ pub(crate) fn acl_of(acl: &ottla_metadata::Acl) -> Option<Acl> {
     })
 }
 
-/// What the client of a request may do.
+/// The permissions of the client that sent a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Rights {
     pub(crate) identity: Arc<Identity>,
@@ -124,27 +124,27 @@ pub(crate) struct Rights {
 }
 
 impl Rights {
-    /// Whether the client may do this. A refusal is logged.
+    /// Whether the client may perform the operation. A denial is written to the audit log.
     pub(crate) fn allow(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.decide(operation, kind, name, true)
     }
 
-    /// As [`Self::allow`], to find out what an answer may show: a refusal is not logged.
+    /// Like [`Self::allow`], but a denial is not logged. Used to filter responses.
     pub(crate) fn shows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.decide(operation, kind, name, false)
     }
 
-    /// Whether there are rules at all; without an authorizer every client may do everything.
+    /// Whether an authorizer is configured; without one, every client may do everything.
     pub(crate) fn are_limited(&self) -> bool {
         self.rules.is_some()
     }
 
-    /// Whether the client may do this with the cluster.
+    /// Whether the client may perform the operation on the cluster.
     pub(crate) fn allow_cluster(&self, operation: Operation) -> bool {
         self.allow(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether the client may do this with some resource of the type.
+    /// Whether the client may perform the operation on at least one resource of this type.
     pub(crate) fn allow_some(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(rules) = &self.rules else { return true };
         match &**rules.acls.current() {
@@ -162,7 +162,7 @@ impl Rights {
         })
     }
 
-    /// The operations that the client may do with a resource, as one bit for each code (KIP-430).
+    /// The client's authorized operations on a resource, as a bit field indexed by operation code (KIP-430).
     pub(crate) fn operations(&self, kind: ResourceType, name: &str) -> i32 {
         let possible = match kind {
             ResourceType::Topic => &[
@@ -221,14 +221,14 @@ impl Rights {
     }
 }
 
-/// What the client may do, by the needs of the request's API.
+/// Authorization checks, driven by the permissions that the request's API requires.
 impl RequestContext {
-    /// Checks the right that the API needs for a topic.
+    /// Checks the topic permission that the API requires.
     pub(crate) fn check_topic(&self, name: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::Topic, name)
     }
 
-    /// As [`Self::check_topic`], for a topic that the request names by its id, if there is one.
+    /// Like [`Self::check_topic`], but identifies the topic by `id` if it is set.
     pub(crate) fn check_topic_at(
         &self,
         node: &NodeContext,
@@ -239,49 +239,50 @@ impl RequestContext {
             return Ok(());
         }
         let Some(id) = id else { return self.check_topic(name) };
-        // Partitions may be open before the metadata with their topic are effective. Without a name nothing is allowed.
+        // A partition may be open before the image that contains its topic is published. Without a topic name, deny
+        // access.
         let image = node.image.load();
         let topic = image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         self.check_topic(&topic.name)
     }
 
-    /// Checks the right that the API needs for a group.
+    /// Checks the group permission that the API requires.
     pub(crate) fn check_group(&self, id: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::Group, id)
     }
 
-    /// Checks the right that the API needs for a transactional id.
+    /// Checks the transactional id permission that the API requires.
     pub(crate) fn check_transactional_id(&self, id: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::TransactionalId, id)
     }
 
-    /// Checks the right that the API needs for the cluster.
+    /// Checks the cluster permission that the API requires.
     pub(crate) fn check_cluster(&self) -> Result<(), ErrorCode> {
         self.check(ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether a list may name this topic. Unlike after [`Self::check_topic`], a refusal is not logged.
+    /// Whether a listing may include this topic. Unlike with [`Self::check_topic`], a denial is not logged.
     pub(crate) fn shows_topic(&self, name: &str) -> bool {
         self.rights.shows(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// Whether the client may create a topic, be it by asking for it.
+    /// Whether the client may create a topic, including through auto-creation.
     pub(crate) fn may_create(&self, topic: &str) -> bool {
         self.rights.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME)
             || self.rights.allow(Operation::Create, ResourceType::Topic, topic)
     }
 
-    /// What the client may do with a topic, as one bit for each operation.
+    /// The client's authorized operations on a topic, as a bit field.
     pub(crate) fn topic_operations(&self, name: &str) -> i32 {
         self.rights.operations(ResourceType::Topic, name)
     }
 
-    /// What the client may do with a group, as one bit for each operation.
+    /// The client's authorized operations on a group, as a bit field.
     pub(crate) fn group_operations(&self, id: &str) -> i32 {
         self.rights.operations(ResourceType::Group, id)
     }
 
-    /// What the client may do with the cluster, as one bit for each operation; none if it may not even ask.
+    /// The client's authorized operations on the cluster, as a bit field; 0 if it may not describe the cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
         match self.check_cluster() {
             Ok(()) => self.rights.operations(ResourceType::Cluster, CLUSTER_NAME),
@@ -395,14 +396,14 @@ mod tests {
         let produce = may(ApiKey::Produce, Operation::Write, topic, "t");
         assert_eq!(produce.check_topic("t"), Ok(()));
         assert_eq!(produce.check_topic("u"), Err(ErrorCode::TopicAuthorizationFailed));
-        // Either right will do.
+        // Either permission is sufficient.
         for operation in [Operation::Alter, Operation::ClusterAction] {
             let markers = may(ApiKey::WriteTxnMarkers, operation, cluster, CLUSTER_NAME);
             assert_eq!(markers.check_cluster(), Ok(()));
         }
         let markers = may(ApiKey::WriteTxnMarkers, Operation::Create, cluster, CLUSTER_NAME);
         assert_eq!(markers.check_cluster(), Err(ErrorCode::ClusterAuthorizationFailed));
-        // What the table does not know is refused, unless nothing is.
+        // A resource type that is missing from the API's row is denied, unless there is no authorizer.
         assert!(markers.check_group("g").is_err());
         let free = testing::request_of(ApiKey::WriteTxnMarkers, 0, None);
         assert_eq!((free.check_group("g"), free.cluster_operations()), (Ok(()), 0x1fa0));

@@ -1,4 +1,4 @@
-//! Validates configs for the controller, with the tables of crate `config`.
+//! Validates configs for the controller, using the tables in the `config` crate.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(crate) struct NodeRules {
 }
 
 impl NodeRules {
-    /// Uses these static settings.
+    /// Creates the rules from the node's static settings.
     pub(crate) fn new(layers: Layers) -> Self {
         Self { layers }
     }
@@ -45,13 +45,13 @@ impl ConfigRules for NodeRules {
                 self.layers.validate_change(Target::ClusterDefault, configs)
             }
             ConfigKind::Broker => {
-                // They would be checked against this node's listeners instead of the broker's.
+                // Skip listener configs: they would be checked against this node's listeners instead of the broker's.
                 let mut configs = configs.clone();
                 configs.retain(|name, _| !is_listener_config(name));
                 self.layers.validate_change(Target::Broker, &configs)
             }
             ConfigKind::BrokerLogger => {
-                let text = "log levels are not stored";
+                let text = "log levels are not stored in the cluster metadata";
                 return Err(ApiError::new(ErrorCode::InvalidConfig, text));
             }
         };

@@ -1,4 +1,4 @@
-//! Replies of handlers that ask coordinators.
+//! Builds handler replies from coordinator responses.
 
 use ottla_coordinators::CoordinatorAnswer;
 
@@ -6,9 +6,9 @@ use crate::request::Reply;
 
 const STOPPED: &str = "the coordinator stopped";
 
-/// Makes a reply from a coordinator's answer.
+/// Converts a coordinator's response into a reply.
 pub(crate) trait IntoReply<A> {
-    /// The reply of a handler.
+    /// Builds the reply by applying `respond` to the coordinator's response.
     fn reply<R>(self, answer: impl FnOnce(A) -> R + Send + 'static) -> Reply<R>
     where
         R: Send + 'static;
@@ -31,7 +31,7 @@ impl<A: Send + 'static> IntoReply<A> for CoordinatorAnswer<A> {
     }
 }
 
-/// Makes the reply of a handler from the answers to several requests, in their order.
+/// Builds a reply from the responses to several coordinator requests, in request order.
 pub(crate) fn reply_all<A, R>(
     asked: Vec<CoordinatorAnswer<A>>,
     answer: impl FnOnce(Vec<A>) -> R + Send + 'static,

@@ -1,8 +1,8 @@
-//! From a frame to an answer: decodes the header, calls the handler, encodes the response.
+//! Request dispatch: decodes the header, calls the handler and encodes the response.
 //!
-//! One table, `api::route`, names the handler of each API; [`crate::api`] lists which of them a listener offers. As in
-//! Kafka, a request that cannot be decoded closes its connection with one log line; only an ApiVersions request of an
-//! unknown version is answered (KIP-511).
+//! `api::route` maps each API to its handler; [`crate::api`] lists the APIs that each listener supports. As in Kafka, a
+//! request that cannot be decoded closes its connection and logs one line. Only an ApiVersions request with an
+//! unsupported version gets a response (KIP-511).
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -27,21 +27,21 @@ use crate::parts::{Parts, Uses};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
 
-/// What the dispatcher keeps for each connection.
+/// The dispatcher's per-connection state.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientSession {
-    /// What the connection's listener is for.
+    /// Whether the connection is on a broker or a controller listener.
     kind: ListenerKind,
     pub(crate) client: Arc<Client>,
-    /// Shared with requests that are answered later.
+    /// Shared with requests that complete asynchronously.
     pub(crate) access: Arc<Mutex<Access>>,
-    /// When the client last began to log in again.
+    /// When the client last started a re-authentication.
     pub(crate) renewed: Option<MonoTime>,
-    /// Size of the largest request before the client is known.
+    /// Maximum request size before authentication.
     receive_max: usize,
 }
 
-/// The service behind all listeners of a node.
+/// The service that handles requests on all of a node's listeners.
 pub(crate) struct Dispatcher {
     parts: Arc<Parts>,
 }
@@ -74,8 +74,8 @@ impl Service for Dispatcher {
         }
     }
 
-    /// As in Kafka, a broker accepts clients once it is unfenced. So none is told of missing topics by a broker that has
-    /// not read its metadata, and none is authenticated by credentials or trust stores that were replaced meanwhile.
+    /// As in Kafka, a broker accepts clients only once it is unfenced. So a broker with stale metadata never reports
+    /// topics as missing, or authenticates clients against credentials or trust stores that have since been replaced.
     fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let node = &self.parts.node;
         let is_controller = node.config.load().listeners.is_controller(listener);
@@ -85,7 +85,7 @@ impl Service for Dispatcher {
             let ready = async {
                 if !is_controller {
                     let mut phase = self.parts.node.registration.phase.subscribe();
-                    // This cannot fail: the node has the sender.
+                    // This cannot fail: the node owns the sender.
                     let _ = phase.wait_for(|phase| *phase == Phase::Running).await;
                 }
                 self.parts.authorization.loaded().await;
@@ -97,7 +97,7 @@ impl Service for Dispatcher {
         })
     }
 
-    /// A client that is not known yet may send little.
+    /// Unauthenticated clients have a lower request size limit.
     fn frame_size_max(&self, session: &ClientSession, configured: usize) -> usize {
         match &*session.access.lock() {
             Access::Granted { .. } => configured,
@@ -144,7 +144,7 @@ impl Service for Dispatcher {
             && matches!(&*session.access.lock(), Access::Granted { .. })
     }
 
-    /// Handles Produce requests together that arrived together.
+    /// Batches consecutive Produce requests that arrived together.
     fn call_run(
         &self,
         session: &mut ClientSession,
@@ -206,7 +206,7 @@ fn handle(
     }
 }
 
-/// How long a request to a controller waits for the ACLs before it is denied. A normal start takes less.
+/// How long a request to a controller waits for the ACLs to load before it is denied. A normal startup is faster.
 const ACL_LOADING_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn route_when_loaded(parts: Arc<Parts>, mut ctx: RequestContext, body: Reader) -> Handled {
@@ -218,13 +218,13 @@ fn route_when_loaded(parts: Arc<Parts>, mut ctx: RequestContext, body: Reader) -
 }
 
 impl Dispatcher {
-    /// A service for the listeners of this node.
+    /// Creates the service for this node's listeners.
     pub(crate) fn new(parts: Arc<Parts>) -> Self {
         Outcome::register(&parts.node.metrics, &parts.node.config.load().listeners.all);
         Self { parts }
     }
 
-    /// Passes a message of another controller to the quorum; there is no answer.
+    /// Passes another controller's Raft message to the quorum; there is no response.
     fn peer_message(&self, session: &ClientSession, frame: Bytes) -> Answer {
         let now = self.parts.node.clock.now();
         let identity = match session.access.lock().authenticated("a Raft message", now) {
@@ -235,13 +235,15 @@ impl Dispatcher {
         if rights.awaits_acls() {
             let principal = &rights.identity.principal;
             let text = format!(
-                "{principal} sends Raft messages, which need a super user until this controller has loaded the ACLs: \
-                 add the principal of the controllers to super.users"
+                "{principal} sent a Raft message, which only super users may do until this controller has \
+                 loaded its ACLs: add the controllers' principal to super.users"
             );
             return Answer::Close(text.into());
         }
         if !rights.allow_cluster(Operation::ClusterAction) {
-            return Answer::Close("only controllers may speak to the quorum".into());
+            return Answer::Close(
+                "Raft messages require the ClusterAction permission on the cluster".into(),
+            );
         }
         let mut body = Reader::new(frame);
         let header = match RequestHeader::decode(&mut body, PEER_HEADER_VERSION) {
@@ -253,7 +255,8 @@ impl Dispatcher {
             MESSAGE => self.parts.quorum.peer_message(body.rest()),
             newer => {
                 let text = format!(
-                    "a controller sends messages of version {newer}, and this release reads up to {GREETING}: upgrade this node"
+                    "a controller sent a Raft message of version {newer}, but this release supports only \
+                     versions up to {GREETING}: upgrade this node"
                 );
                 return Answer::Close(text.into());
             }
@@ -309,7 +312,9 @@ impl Dispatcher {
                 return Ok(Parsed::Answered(api::api_versions::unsupported(correlation_id)));
             }
             let name = api.name();
-            return Err(format!("{name} version {version} is not offered here").into());
+            return Err(
+                format!("{name} version {version} is not supported on this listener").into()
+            );
         }
         let identity = session.access.lock().admit(api, received)?;
         let mut body = Reader::with_budget(frame.clone(), decode_budget(frame.len()));
@@ -350,7 +355,7 @@ where
     serve_from(parts, ctx, body, |_, _| Sender::Client, handler)
 }
 
-/// As [`serve`], for APIs whose metrics tell clients from followers.
+/// Like [`serve`], for APIs whose metrics distinguish clients from followers.
 pub(crate) fn serve_from<'a, P, Q, R>(
     parts: &'a Arc<Parts>,
     ctx: RequestContext,
@@ -366,7 +371,8 @@ where
     let request = match Q::decode(&mut body, ctx.version) {
         Ok(request) => request,
         Err(error) => {
-            let text = format!("{} version {}: {error}", ctx.api.name(), ctx.version);
+            let text =
+                format!("failed to decode {} version {}: {error}", ctx.api.name(), ctx.version);
             return Handled::Now(Answer::Close(text.into()));
         }
     };
@@ -401,12 +407,14 @@ fn finish<R: Message>(ctx: &RequestContext, reply: Reply<R>, mut timer: RequestT
             Answer::Nothing
         }
         Reply::Close(reason) => Answer::Close(reason),
-        Reply::Later(_) => Answer::Close(Cow::Borrowed("a handler waited twice")),
+        Reply::Later(_) => {
+            Answer::Close(Cow::Borrowed("internal error: a deferred reply was deferred again"))
+        }
     }
 }
 
-/// Charges the client's quotas for a request, and throttles its connection if they are exceeded. `said` is the throttle
-/// time in the answer; the handler or the controller may have set one already, and the longer one counts.
+/// Charges a request to the client's quotas, and mutes the connection if they are exceeded. `throttle_time_ms` is the
+/// response field; if the handler or the controller has already set it, the longer time wins.
 fn hold_back(ctx: &RequestContext, timer: &RequestTimer, said: Option<&mut i32>) -> Duration {
     let parts = timer.parts();
     let wanted = said.as_ref().map_or(0, |said| **said);
@@ -421,7 +429,7 @@ fn hold_back(ctx: &RequestContext, timer: &RequestTimer, said: Option<&mut i32>)
     if let Some(said) = said {
         *said = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
     }
-    // The broker that has forwarded the request throttles the client.
+    // The forwarding broker throttles the client.
     if ctx.forwarded {
         return Duration::ZERO;
     }
@@ -429,7 +437,7 @@ fn hold_back(ctx: &RequestContext, timer: &RequestTimer, said: Option<&mut i32>)
     wait
 }
 
-/// Encodes header and body of a response, and counts the request and the errors in its answer.
+/// Encodes a response's header and body, and records the request and error metrics.
 pub(crate) fn answer<R: Message>(
     ctx: &RequestContext,
     mut response: R,
@@ -445,25 +453,25 @@ pub(crate) fn answer<R: Message>(
     timer.answered(Some(writer.errors()));
     match written {
         Ok(()) if writer.len() <= MAX_RESPONSE => Answer::Send(writer.into_parts()),
-        Ok(()) => Answer::Close(Cow::Borrowed("the response is larger than a frame can be")),
-        Err(error) => Answer::Close(format!("cannot write {}: {error}", R::NAME).into()),
+        Ok(()) => Answer::Close(Cow::Borrowed("the response exceeds the maximum frame size")),
+        Err(error) => Answer::Close(format!("failed to encode {}: {error}", R::NAME).into()),
     }
 }
 
-// Memory that decoding one request may take: well-formed messages stay far below, and a large hostile frame gets little
-// more than its own size.
+// The memory budget for decoding one request. Well-formed messages stay far below it, and a large malicious frame gets
+// little more than its own size.
 fn decode_budget(frame: usize) -> usize {
     (frame.saturating_mul(8)).min(DECODE_MEMORY).saturating_add(512 << 10)
 }
 
 const DECODE_MEMORY: usize = 64 << 20;
 
-// Initial size of the buffer. Most responses fit, apart from file ranges.
+// Initial capacity of the response buffer. Most responses fit, excluding file ranges.
 const RESPONSE: usize = 256;
 
 // A frame's size is an int32.
 const MAX_RESPONSE: usize = 0x7fff_ffff;
 
 fn unreadable(error: &DecodeError) -> Cow<'static, str> {
-    format!("unreadable request header: {error}").into()
+    format!("failed to decode the request header: {error}").into()
 }

@@ -1,12 +1,12 @@
-//! Maps errors of the quorum to Kafka's error codes, and codes to those that older clients know.
+//! Maps quorum errors to Kafka error codes, and newer codes to ones that older clients understand.
 //!
-//! Each match names every variant, so that a new error does not compile until its code is decided here.
+//! Each match is exhaustive, so a new error does not compile until it is given a code here.
 
 use ottla_protocol::ApiKey;
 use ottla_quorum::VoterChangeError;
 use ottla_types::ErrorCode;
 
-/// The error code for a refused change of the metadata quorum's voters.
+/// The error code for a rejected voter change in the metadata quorum.
 pub(crate) fn voter_change_error(error: &VoterChangeError) -> ErrorCode {
     match error {
         VoterChangeError::NotLeader => ErrorCode::NotLeaderOrFollower,
@@ -19,8 +19,8 @@ pub(crate) fn voter_change_error(error: &VoterChangeError) -> ErrorCode {
     }
 }
 
-/// Replaces an error that is newer than the client's version of the API, because clients do not recover from errors
-/// that they do not know.
+/// Replaces an error code that is newer than the client's API version, because clients do not recover from unknown
+/// errors.
 pub(crate) fn known_to(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
     let instead = |row: &&(ApiKey, i16, ErrorCode, ErrorCode)| {
         let (at, since, newer, _) = **row;
@@ -29,8 +29,8 @@ pub(crate) fn known_to(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode 
     NEWER_ERRORS.iter().find(instead).map_or(code, |(.., older)| *older)
 }
 
-/// API, first version whose clients know the error, the error, and its replacement for older versions. The rows are
-/// Kafka's.
+/// Each row holds the API, the first version that supports the error, the error, and its replacement in older versions.
+/// The rows match Kafka.
 const NEWER_ERRORS: &[(ApiKey, i16, ErrorCode, ErrorCode)] = &[
     (ApiKey::Fetch, 6, ErrorCode::KafkaStorageError, ErrorCode::NotLeaderOrFollower),
     (ApiKey::ListOffsets, 5, ErrorCode::OffsetNotAvailable, ErrorCode::LeaderNotAvailable),

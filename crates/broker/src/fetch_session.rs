@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): a consumer names its partitions once, then sends only differences,
-//! and gets only what changed.
+//! Fetch sessions (KIP-227): a client lists its partitions once, then sends only changes and receives only the
+//! partitions that changed.
 //!
-//! Pure: time and session ids are passed in. It decides which partitions a request asks for and which of them its
-//! answer must name; [`crate::api::fetch`] reads the data.
+//! This module does no I/O; time and session ids are passed in. It decides which partitions a request reads and which
+//! of them the response must include; [`crate::api::fetch`] reads the data.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -13,38 +13,38 @@ use ottla_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 use ottla_types::{ErrorCode, MonoTime};
 use parking_lot::Mutex;
 
-/// What a request says about one partition (raw wire values).
+/// The fetch parameters of one partition (raw wire values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FetchParams {
-    /// Leader epoch that the client knows, or -1.
+    /// The client's current leader epoch, or -1.
     pub(crate) current_leader_epoch: i32,
-    /// First offset wanted.
+    /// The first offset to fetch.
     pub(crate) fetch_offset: i64,
-    /// Epoch of the last record that a follower has, or -1.
+    /// Epoch of the follower's last record, or -1.
     pub(crate) last_fetched_epoch: i32,
-    /// Log start offset of a follower, or -1.
+    /// The follower's log start offset, or -1.
     pub(crate) log_start_offset: i64,
-    /// Maximum number of bytes wanted from this partition.
+    /// Maximum number of bytes to fetch from this partition.
     pub(crate) max_bytes: i32,
 }
 
-/// One entry of a request.
+/// One partition in a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct FetchTarget {
     /// The partition.
     pub(crate) key: PartitionKey,
-    /// What is asked of it.
+    /// The partition's fetch parameters.
     pub(crate) params: FetchParams,
 }
 
-/// The part of a partition's answer that the session keeps.
+/// The part of a partition's response that the session tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AnswerSummary {
-    /// High watermark in the answer.
+    /// High watermark in the response.
     pub(crate) high_watermark: i64,
-    /// Log start offset in the answer.
+    /// Log start offset in the response.
     pub(crate) log_start_offset: i64,
-    /// Whether the answer holds records, an error, a diverging epoch or a preferred replica.
+    /// Whether the response holds records, an error, a diverging epoch or a preferred replica.
     pub(crate) must_send: bool,
     /// Whether a follower's next fetch may skip the partition unless it has changed.
     pub(crate) settled: bool,
@@ -54,7 +54,7 @@ pub(crate) struct AnswerSummary {
 struct Cached {
     params: FetchParams,
     place: u64,
-    // High watermark and log start offset of the last answer; none before the first.
+    // High watermark and log start offset in the last response; `None` before the first.
     last: Option<(i64, i64)>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Session {
     partitions: HashMap<PartitionKey, Cached>,
     order: BTreeMap<u64, PartitionKey>,
     next_place: u64,
-    /// Changed partitions, for a follower's session, which reads only those. Sessions of consumers read all partitions.
+    /// The changed partitions of a follower's session, which reads only those. Consumer sessions read all partitions.
     changed: Option<Arc<ChangedPartitions>>,
 }
 
@@ -92,7 +92,7 @@ impl Session {
         let place = self.next_place;
         self.next_place += 1;
         let (topic, index) = target.key;
-        // Copied, because it outlives the request.
+        // Copy the name, because it outlives the request.
         let topic = match topic {
             TopicKey::Name(name) => TopicKey::Name(name.detached()),
             id @ TopicKey::Id(_) => id,
@@ -105,13 +105,17 @@ impl Session {
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(cached) = self.partitions.remove(key) {
             let removed = self.order.remove(&cached.place);
-            assert!(removed.is_some(), "a cached partition has no place in the order");
+            assert!(removed.is_some(), "a cached partition is missing from the serving order");
         }
     }
 
     /// The partitions to read now, in serving order.
     fn targets(&self) -> Few<FetchTarget> {
-        assert_eq!(self.order.len(), self.partitions.len(), "order and partitions differ");
+        assert_eq!(
+            self.order.len(),
+            self.partitions.len(),
+            "the serving order and the partition map differ in size"
+        );
         if let Some(changed) = &self.changed {
             let found = |key| self.partitions.get_key_value(&key);
             let mut look: Vec<_> = changed.take().into_iter().filter_map(found).collect();
@@ -129,9 +133,10 @@ impl Session {
             .collect()
     }
 
-    /// Records what the answer says about a partition; true if the answer must name it.
+    /// Records a partition's result; returns true if the response must include the partition.
     ///
-    /// A partition that sent records goes to the end of the order, so that a busy one cannot starve the others.
+    /// A partition that returned records moves to the end of the order, so that a busy partition cannot starve the
+    /// others.
     fn note(&mut self, key: &PartitionKey, answer: AnswerSummary) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return answer.must_send };
         if let Some(changed) = self.changed.as_ref().filter(|_| !answer.settled) {
@@ -151,14 +156,14 @@ impl Session {
     }
 }
 
-/// How a request is to be served.
+/// How a request relates to a fetch session.
 #[derive(Debug)]
 pub(crate) enum FetchContext {
-    /// Without a session; answers name every partition.
+    /// No session; the response includes every partition.
     Sessionless(Few<FetchTarget>),
-    /// Opens a session if the cache has room; answers name every partition.
+    /// Opens a session if the cache has space; the response includes every partition.
     Full { targets: Few<FetchTarget>, uses_ids: bool },
-    /// Within a session; answers name what changed.
+    /// Continues a session; the response includes only changed partitions.
     Incremental { session: Arc<Mutex<Session>>, targets: Few<FetchTarget> },
 }
 
@@ -172,7 +177,7 @@ impl FetchContext {
         }
     }
 
-    /// Whether the request names no partitions, so that there is nothing to wait for.
+    /// Whether the request has no partitions, so there is nothing to wait for.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Sessionless(targets) | Self::Full { targets, .. } => targets.is_empty(),
@@ -181,7 +186,7 @@ impl FetchContext {
         }
     }
 
-    /// Id of the session that the request belongs to; 0 is none.
+    /// The request's session id, or 0 if it has no session.
     pub(crate) fn session_id(&self) -> i32 {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => 0,
@@ -197,7 +202,7 @@ impl FetchContext {
         }
     }
 
-    /// Adds the partitions that have changed since the request came.
+    /// Adds the partitions that have changed since the request arrived.
     pub(crate) fn add_news(&mut self) {
         if let Self::Incremental { session, targets } = self {
             let known: HashSet<_> = targets.iter().map(|target| &target.key).collect();
@@ -207,7 +212,7 @@ impl FetchContext {
         }
     }
 
-    /// Whether the answer must name a partition; see [`Session::note`].
+    /// Whether the response must include a partition; see [`Session::note`].
     pub(crate) fn include(&self, key: &PartitionKey, answer: AnswerSummary) -> bool {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => true,
@@ -225,37 +230,37 @@ struct Slot {
     privileged: bool,
 }
 
-/// All sessions of a broker, at most `slots` of them.
+/// A broker's fetch sessions, limited to `slots`.
 #[derive(Debug)]
 pub(crate) struct FetchSessionCache {
     slots: usize,
     eviction: Duration,
     sessions: HashMap<i32, Slot>,
-    /// Sessions that were evicted so far.
+    /// Total number of evicted sessions.
     pub(crate) evictions: u64,
 }
 
 impl FetchSessionCache {
-    /// Room for `slots` sessions; a session that was created or used within `eviction` is not evicted.
+    /// Creates a cache for `slots` sessions. A session that was created or used within `eviction` is not evicted.
     pub(crate) fn new(slots: usize, eviction: Duration) -> Self {
         Self { slots, eviction, sessions: HashMap::new(), evictions: 0 }
     }
 
-    /// Sessions now.
+    /// The number of cached sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Partitions of all sessions now.
+    /// The total number of partitions in all sessions.
     pub(crate) fn partitions(&self) -> usize {
         self.sessions.values().map(|slot| slot.size).sum()
     }
 
-    /// Decodes what a request with this session id and epoch asks for.
+    /// Resolves a request's session id and epoch to a fetch context, and updates the session.
     ///
     /// # Errors
-    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` and
-    /// `FETCH_SESSION_TOPIC_ID_ERROR`, each for the whole answer.
+    /// Fails with `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`, each a
+    /// top-level error.
     pub(crate) fn context(
         &mut self,
         now: MonoTime,
@@ -299,10 +304,10 @@ impl FetchSessionCache {
         Ok(FetchContext::Incremental { session: parts, targets })
     }
 
-    /// Opens a session if one is due, and returns the session id for the answer; 0 is none.
+    /// Opens a session if the request asked for one, and returns the session id for the response, or 0 for none.
     ///
-    /// `answers` are those of a full context, in order; `changed` are the changes for a follower's session; `new_id` draws
-    /// a random positive id for a new session.
+    /// `summaries` are the results of a full fetch, in order. `changed` tracks the changed partitions of a follower's
+    /// session. `new_id` generates a random positive session id.
     pub(crate) fn finish(
         &mut self,
         now: MonoTime,
@@ -337,8 +342,8 @@ impl FetchSessionCache {
         }
     }
 
-    /// Frees a slot if none is free: first that of a session unused for the eviction time, then that of an old session
-    /// of lower priority (followers before consumers, then by the number of partitions).
+    /// Frees a slot if the cache is full. Evicts a session that has been idle for the eviction time, or else an old
+    /// session of lower priority (followers outrank consumers, then larger sessions outrank smaller ones).
     fn make_room(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
         if self.sessions.len() < self.slots {
             return true;
@@ -413,7 +418,7 @@ mod tests {
         assert!(context.include(&key(1), answer(6, false)), "the high watermark moved");
         assert!(context.include(&key(0), answer(6, true)), "records");
         assert_eq!(cache.finish(now, &context, &[], None, || 0), 7);
-        // The partition that sent records now comes last.
+        // The partition that returned records now comes last.
         let context = cache.context(now, (7, 2), false, Few::new(), &[]).unwrap();
         let order: Vec<_> = context.targets().iter().map(|t| t.key.1).collect();
         assert_eq!(order, [1, 0]);
@@ -427,7 +432,7 @@ mod tests {
         let context = cache
             .context(now, (0, 0), false, (0..1000).map(|p| target(p, 0)).collect(), &[])
             .unwrap();
-        // The follower lacks records of one partition.
+        // The follower is behind on one partition.
         let answers: Vec<_> = (0..1000).map(|p| (key(p), answer(5, p == 7))).collect();
         assert_eq!(cache.finish(now, &context, &answers, Some(&changed), || 7), 7);
         let looked = |context: &FetchContext| -> Vec<i32> {
@@ -435,13 +440,13 @@ mod tests {
         };
         let named = Few::from_buf([target(9, 1)]);
         let context = cache.context(now, (7, 1), false, named, &[]).unwrap();
-        assert_eq!(looked(&context), [9, 7], "what was served last comes last");
+        assert_eq!(looked(&context), [9, 7], "the most recently served partition comes last");
         assert!(!context.include(&key(7), answer(5, false)));
         assert!(!context.include(&key(9), answer(5, false)));
         changed.add(key(500));
         changed.add(key(501));
         let mut context = cache.context(now, (7, 2), false, Few::new(), &[key(501)]).unwrap();
-        assert_eq!(looked(&context), [500], "the other one has left");
+        assert_eq!(looked(&context), [500], "partition 501 was removed from the session");
         changed.add(key(2));
         context.add_news();
         assert_eq!(looked(&context), [500, 2]);
@@ -479,12 +484,12 @@ mod tests {
         let at = |secs: u64| MonoTime::from_millis(secs * 1000);
         open(&mut cache, at(0), 1, 5);
         open(&mut cache, at(0), 2, 1);
-        assert_eq!(open(&mut cache, at(1), 3, 9), 0, "both are young");
+        assert_eq!(open(&mut cache, at(1), 3, 9), 0, "both sessions are too recent to evict");
         cache.context(at(130), (1, 1), false, Few::new(), &[]).unwrap();
-        assert_eq!(open(&mut cache, at(130), 3, 1), 3, "2 was idle");
+        assert_eq!(open(&mut cache, at(130), 3, 1), 3, "session 2 was idle");
         cache.context(at(251), (1, 2), false, Few::new(), &[]).unwrap();
         cache.context(at(251), (3, 1), false, Few::new(), &[]).unwrap();
-        assert_eq!(open(&mut cache, at(251), 4, 2), 4, "3 is smaller");
+        assert_eq!(open(&mut cache, at(251), 4, 2), 4, "session 3 is smaller");
         assert_eq!((cache.evictions, cache.partitions()), (2, 7));
     }
 }

@@ -1,4 +1,4 @@
-//! Figures that only the server has, for telemetry.
+//! Exposes this crate's quota and fetch session metrics to telemetry.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::fetch_session::FetchSessionCache;
 use crate::quotas::Quotas;
 
-/// Reads the figures.
+/// Reads the quota and fetch session metrics.
 pub(crate) struct Figures {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) quotas: Arc<Quotas>,

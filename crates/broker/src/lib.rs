@@ -1,11 +1,11 @@
-//! Assembly of Ottla's layers into a Kafka broker and controller.
+//! Assembles Ottla's layers into a Kafka broker and controller.
 //!
-//! [`Node::start`] makes a running node from a configuration: it opens directories, resumes the
-//! metadata quorum, follows the metadata, and serves Kafka's protocol. API handlers are in
-//! `api`, one file each; `parts` is what they use, made by `node`. [`storage`] formats directories.
+//! [`Node::start`] starts a node from a configuration: it opens the log directories, resumes the metadata quorum,
+//! follows the metadata, and serves the Kafka protocol. API handlers are in `api`, one per file; `parts` holds the
+//! components that they use, which `node` builds. [`storage`] formats directories.
 //!
-//! What this crate is not: it parses no command line and prints nothing; decisions are made by
-//! the cores that it drives.
+//! This crate does not parse command lines or print anything, and it leaves decisions to the state machines that it
+//! drives.
 
 #![doc = include_str!("../README.md")]
 

@@ -1,42 +1,42 @@
-//! Levels of this process's loggers: what DescribeConfigs and IncrementalAlterConfigs show and
-//! change under the resource BROKER_LOGGER (KIP-412).
+//! This process's log levels, which DescribeConfigs and IncrementalAlterConfigs expose as the BROKER_LOGGER resource
+//! (KIP-412).
 //!
-//! The process that starts the node sets up logging, and implements this interface. Levels are not stored: after a
-//! restart those of the command line are in effect.
+//! The process that starts the node sets up logging and implements this interface. Levels are not persisted: after a
+//! restart, the command-line levels apply again.
 
 use std::collections::BTreeMap;
 
-/// The logger whose level holds for all loggers without one of their own.
+/// The logger whose level applies to all loggers without an explicit level.
 pub const ROOT_LOGGER: &str = "root";
 
-/// Lowest severity that is logged, by Kafka's names.
+/// The lowest severity that is logged, using Kafka's level names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// Nothing is logged: no line of this program has Kafka's level FATAL.
+    /// Logs nothing, because Ottla has no FATAL messages.
     Fatal,
     /// Something failed.
     Error,
     /// Something may fail.
     Warn,
-    /// Events that an operator wants to know.
+    /// Events of interest to an operator.
     Info,
-    /// Reasons of decisions.
+    /// The reasons for decisions.
     Debug,
-    /// Every step.
+    /// Detailed tracing of every operation.
     Trace,
 }
 
 impl LogLevel {
-    /// Every level, the quietest first.
+    /// All levels, least verbose first.
     pub const ALL: [Self; 6] =
         [Self::Fatal, Self::Error, Self::Warn, Self::Info, Self::Debug, Self::Trace];
 
-    /// The level of this name; Kafka knows them in capital letters only.
+    /// Parses a level name. As in Kafka, it must be in upper case.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// Its name.
+    /// The level's name, in upper case.
     pub fn name(self) -> &'static str {
         match self {
             Self::Fatal => "FATAL",
@@ -49,11 +49,11 @@ impl LogLevel {
     }
 }
 
-/// Reads and changes the levels of a process's loggers.
+/// Reads and changes a process's log levels.
 pub trait LogLevels: Send + Sync {
-    /// Every logger that can be changed and its level, [`ROOT_LOGGER`] among them.
+    /// Every configurable logger and its level, including [`ROOT_LOGGER`].
     fn levels(&self) -> BTreeMap<String, LogLevel>;
 
-    /// Sets the level of a logger that [`LogLevels::levels`] names; `None` removes a level that was set.
+    /// Sets the level of a logger listed by [`LogLevels::levels`]; `None` removes the override.
     fn set(&self, logger: &str, level: Option<LogLevel>);
 }

@@ -1,4 +1,4 @@
-//! A node: everything assembled, started in order, and stopped in the opposite order.
+//! A node: assembles all components, starts them in order, and stops them in reverse order.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,22 +39,22 @@ pub(crate) use reconfigure::{
     affects_listeners, apply_security, changed_keys, until_listener_may_open, validate_security,
 };
 
-/// How a node is started.
+/// Options for starting a node.
 #[non_exhaustive]
 pub struct StartOptions {
-    /// Configuration, as [`ottla_config::load`] read it.
+    /// The configuration, as returned by [`ottla_config::load`].
     pub loaded: Loaded,
     /// Format the log directories if all of them are empty and this node is the only voter.
     pub format: bool,
-    /// Cluster id for empty directories. With it, a node of a cluster with static voters, or one that joins an existing
-    /// cluster, formats its directories too.
+    /// Cluster id for empty directories. If set, a node also formats its directories when its cluster has static voters
+    /// or when it joins an existing cluster.
     pub cluster_id: Option<String>,
-    /// How empty directories are formatted, instead of the way that follows from the configuration; `cluster_id` has
-    /// the cluster.
+    /// Explicit options for formatting empty directories, instead of deriving them from the configuration. The cluster
+    /// id still comes from `cluster_id`.
     pub formatting: Option<FormatOptions>,
-    /// Only warn if the port of the HTTP listener is taken. This is always so if the configuration names no port.
+    /// Only warn if the HTTP listener's port is in use. This is implied if the configuration sets no port.
     pub http_optional: bool,
-    /// Levels of this process's loggers, for the resource BROKER_LOGGER; without them it is empty.
+    /// This process's log levels, for the BROKER_LOGGER resource. If `None`, the resource is empty.
     pub log_levels: Option<Arc<dyn LogLevels>>,
     /// Resolves references to config providers in dynamic configs; by default none can be resolved.
     pub lookup: Arc<dyn Lookup + Send + Sync>,
@@ -73,7 +73,7 @@ impl std::fmt::Debug for StartOptions {
 }
 
 impl StartOptions {
-    /// Starts from formatted directories only.
+    /// Default options, which require formatted directories.
     pub fn new(loaded: Loaded) -> Self {
         Self {
             loaded,
@@ -87,7 +87,7 @@ impl StartOptions {
     }
 }
 
-/// A node could not be started.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -95,40 +95,40 @@ pub enum StartError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The metadata directory cannot be used.
-    #[error("the metadata directory cannot be used: {0}")]
+    #[error("failed to open the metadata log directory: {0}")]
     Metadata(String),
-    /// The quorum cannot be resumed.
-    #[error("the metadata quorum cannot be resumed")]
+    /// The metadata quorum failed to open.
+    #[error("failed to open the metadata quorum")]
     Quorum(#[from] ottla_quorum::OpenError),
-    /// A listener cannot be opened.
+    /// A listener failed to bind.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The file with the rules for metric names cannot be used.
-    #[error("ottla.metrics.rules {path} cannot be used")]
+    /// The metric naming rules file failed to load.
+    #[error("failed to load ottla.metrics.rules file {path}")]
     MetricsRules {
         /// The file.
         path: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The HTTP listener cannot be opened.
-    #[error("ottla.http.listener {address} cannot be opened")]
+    /// The HTTP listener failed to bind.
+    #[error("failed to bind ottla.http.listener to {address}")]
     Http {
         /// The address.
         address: String,
-        /// What the system said.
+        /// The operating system error.
         #[source]
         source: std::io::Error,
     },
-    /// The protection of a listener cannot be set up.
+    /// A listener's TLS or SASL setup failed.
     #[error(transparent)]
     Protection(#[from] ProtectionError),
-    /// A security setting cannot be used.
+    /// A security setting is invalid.
     #[error("{0}")]
     Security(String),
-    /// The system cannot start a thread.
-    #[error("a thread cannot be started")]
+    /// The operating system failed to spawn a thread.
+    #[error("failed to spawn a thread")]
     Thread(#[from] std::io::Error),
     /// This release is too old or too new for the cluster.
     #[error(transparent)]
@@ -165,9 +165,9 @@ pub struct Node {
     upkeep: Upkeep,
     mover: MoverThread,
     http: Option<HttpServer>,
-    /// Tasks that report this node's state to the controller, and others that a shutdown simply ends.
+    /// Background tasks that shutdown aborts, such as those that report this node's state to the controller.
     reports: Vec<JoinHandle<()>>,
-    /// Keeps the lock of a metadata directory that holds no partitions.
+    /// Holds the lock on a dedicated metadata log directory.
     _metadata_directory: Option<OpenedDirectory>,
 }
 
@@ -178,11 +178,11 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts a node. Its listeners are open when this returns, and it serves clients once it is [ready](Node::ready).
+    /// Starts a node. Its listeners are bound when this returns, and it serves clients once it is [ready](Node::ready).
     /// Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The node cannot be started; nothing is left running.
+    /// Fails if the node cannot start; nothing is left running.
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
         let clock = Clock::start();
         let Loaded { settings, config, .. } = options.loaded;
@@ -191,7 +191,7 @@ impl Node {
             Protection::read(&config, &settings.texts())?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates)?;
-        // Configurations of two Kafka brokers on one machine name no port for metrics, so both use the default port.
+        // Kafka configurations set no metrics port, so two brokers on one machine would both use the default port.
         let optional = options.http_optional || !settings.contains(certificates::HTTP);
         let http = BoundHttp::bind(&config, certificates::of_http(&certificates), optional)?;
         let (given, ordered) = (options.cluster_id.as_deref(), options.formatting);
@@ -226,7 +226,7 @@ impl Node {
             authorization,
             certificates,
         })?;
-        // Read before the publisher starts, which applies dynamic configs.
+        // Read these before starting the publisher, which applies dynamic configs.
         let open = StaticListeners::of(&parts);
         let theirs = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply(&theirs, last, image);
@@ -256,7 +256,7 @@ impl Node {
         })
     }
 
-    /// Registers with the controller and serves `bound`, which are the static listeners.
+    /// Registers with the controller and serves the static listeners in `bound`.
     fn serve(
         parts: &Arc<Parts>,
         bound: Vec<BoundListener>,
@@ -271,7 +271,7 @@ impl Node {
         (server, lifecycle, tasks)
     }
 
-    /// Names of the listeners, and the addresses that they are bound to.
+    /// The listeners' names and bound addresses.
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
         self.server
             .listeners()
@@ -281,7 +281,7 @@ impl Node {
             .collect()
     }
 
-    /// Addresses of the listeners for clients.
+    /// Addresses of the client-facing listeners.
     pub fn bootstrap_addresses(&self) -> Vec<SocketAddr> {
         let config = self.parts.node.config.load();
         let broker = |name: &str| !config.listeners.is_controller(name);
@@ -293,18 +293,18 @@ impl Node {
         self.http.as_ref().map(HttpServer::address)
     }
 
-    /// Id of the cluster.
+    /// The cluster id.
     pub fn cluster_id(&self) -> &str {
         self.parts.node.cluster_id()
     }
 
-    /// Completes when clients can be served: the broker is unfenced or, on a node that is only a controller, the quorum
-    /// has a leader.
+    /// Completes when clients can be served: the broker is unfenced or, on a controller-only node, the quorum has a
+    /// leader.
     pub async fn ready(&self) {
         match &self.lifecycle {
             Some(_) => {
                 let mut phase = self.parts.node.registration.phase.subscribe();
-                // This cannot fail: the node has the sender.
+                // This cannot fail: the node owns the sender.
                 let _ = phase.wait_for(|phase| *phase >= Phase::Running).await;
             }
             None => {
@@ -314,8 +314,8 @@ impl Node {
         }
     }
 
-    /// Completes with the reason when the node cannot go on because the last log directory, or the one with the
-    /// metadata, has failed. What was acknowledged is on disk, so the process should end at once, without a
+    /// Completes with the reason when the node cannot continue because its last log directory or its metadata log
+    /// directory has failed. Acknowledged data is on disk, so the process should exit immediately, without a
     /// [`shutdown`](Node::shutdown).
     pub async fn failed(&self) -> String {
         let mut fatal = self.parts.node.fatal.subscribe();
@@ -325,34 +325,33 @@ impl Node {
         }
     }
 
-    /// Shuts down: leaves the cluster in a controlled way, completes running requests, syncs and closes the logs, and
-    /// writes the clean shutdown marks.
+    /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
+    /// the clean-shutdown markers.
     pub async fn shutdown(self, patience: Duration) {
         let Parts { node, controllers, quorum, replicas, coordinators, .. } = &*self.parts;
         let epoch = node.registration.epoch();
         if let Some(lifecycle) = self.lifecycle {
             let config = node.config.load_full();
             let asks = config.lifecycle.controlled_shutdown;
-            // The controller cannot answer if the quorum has lost its majority, as when all nodes of a cluster are
-            // stopped at once.
+            // The controller cannot respond if the quorum has lost its majority, as when all nodes are stopped at once.
             let alone = controllers.leaderless_for(3 * config.quorum.election_timeout);
             lifecycle.shut_down(asks.then_some(patience / 2), alone).await;
         }
         for task in self.reports {
             task.abort();
         }
-        // Done while the other controllers still reach this node, because they may need its vote.
+        // Resign while the other controllers can still reach this node, because they may need its vote.
         quorum.hand_over(node.config.load().quorum.election_timeout).await;
         if let Some(http) = self.http {
             http.stop().await;
         }
-        // Members that wait for a rebalance would keep their connections busy.
+        // Members waiting for a rebalance would keep their connections busy.
         coordinators.close();
-        // Consumers that wait for records would do the same.
+        // So would consumers waiting for records.
         self.parts.stop_waiting();
         let report = self.server.shutdown(patience / 2).await;
         if report.cut > 0 {
-            tracing::warn!(connections = report.cut, "connections were cut");
+            tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
         }
         replicas.fetchers.stop().await;
         self.upkeep.stop().await;
@@ -368,7 +367,7 @@ impl Node {
             replicas.directories.shut_down(epoch, unclean);
         });
         if closed.await.is_err() {
-            tracing::error!("the shutdown did not end cleanly");
+            tracing::error!("shutdown did not complete cleanly");
         }
     }
 }

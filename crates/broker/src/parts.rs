@@ -1,7 +1,7 @@
-//! The parts of a node that requests are answered from.
+//! The node components that request handlers use.
 //!
-//! [`crate::node`] makes them, complete, before a listener opens. Each handler names the parts that it uses; nothing below
-//! this crate knows them.
+//! [`crate::node`] builds all of them before any listener opens. Each handler declares the components that it uses;
+//! lower-level crates do not depend on this type.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ use crate::node::Certificates;
 use crate::quotas::Quotas;
 use crate::topic_creation::TopicCreation;
 
-/// The parts of a running node.
+/// The components of a running node.
 pub(crate) struct Parts {
-    /// This node.
+    /// This node's identity, configuration and metadata image.
     pub(crate) node: Arc<NodeContext>,
-    /// The metadata quorum, as all nodes see it.
+    /// The view of the metadata quorum that every node has.
     pub(crate) controllers: Arc<Controllers>,
     /// The metadata quorum's driver.
     pub(crate) quorum: QuorumHandle,
@@ -41,50 +41,51 @@ pub(crate) struct Parts {
     pub(crate) controller: Option<ControllerHandle>,
     /// Sends requests to the active controller.
     pub(crate) forwarder: Forwarder,
-    /// Finds out who clients are.
+    /// Authenticates clients.
     pub(crate) authentication: Authentication,
-    /// Decides what they may do.
+    /// Authorizes requests.
     pub(crate) authorization: Authorization,
-    /// Certificates of the listeners.
+    /// The listeners' certificates.
     pub(crate) certificates: ArcSwap<Certificates>,
-    /// Notified when the configured listeners may have changed, and their security settings are loaded.
+    /// Notified after security settings are loaded, when the configured listeners may have changed.
     pub(crate) listeners_changed: tokio::sync::Notify,
     /// Creates missing topics.
     pub(crate) topic_creation: Arc<TopicCreation>,
     /// Log directories and partitions.
     pub(crate) replicas: Arc<ReplicaManager>,
-    /// Coordinators of groups and transactions.
+    /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
-    /// Memory for short reads of fetches.
+    /// Buffers for small fetch reads.
     pub(crate) read_buffers: Arc<ReadBuffers>,
-    /// Reads of fetches that wait for the disk.
+    /// Fetch reads that are waiting for the disk.
     pub(crate) disk_reads: DiskReads,
     /// Fetch sessions.
     pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
-    /// What is shown of this node.
+    /// This node's metrics and telemetry.
     pub(crate) telemetry: Arc<Telemetry>,
-    /// Limits of clients.
+    /// Client quotas.
     pub(crate) quotas: Arc<Quotas>,
-    /// Changes the limits on connections.
+    /// Updates the connection limits.
     pub(crate) connections: LimitsHandle,
-    /// Levels of this process's loggers, if the program around the node lets them be changed.
+    /// This process's log levels, if the embedding program allows changing them.
     pub(crate) log_levels: Option<Arc<dyn LogLevels>>,
-    /// Resolves references in dynamic configs.
+    /// Resolves config provider references in dynamic configs.
     pub(crate) lookup: Arc<dyn Lookup + Send + Sync>,
     /// Listeners whose dynamic security configs could not be applied. Locked while such settings are read and applied, so
     /// that older ones never replace newer ones.
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
-    /// Listeners that have accepted connections since the start.
+    /// Listeners that have started accepting connections since startup.
     pub(crate) opened_listeners: Mutex<BTreeSet<String>>,
     /// Whether outgoing connections still have the static settings, because the stored ones could not be applied at startup.
     pub(crate) outgoing_awaits_repair: AtomicBool,
-    /// Set when the node stops: fetches that wait for data are answered with what there is.
+    /// Set when the node shuts down, so that waiting fetches return the data that is available.
     pub(crate) stopping: AtomicBool,
-    /// Notified then.
+    /// Notified when `stopping` is set.
     pub(crate) stop: tokio::sync::Notify,
 }
 
-/// What a handler uses: nothing, one part, several, or all. The type of its first parameter says which.
+/// Extracts the components that a handler uses: none, one, several or all. The type of the handler's first parameter
+/// selects them.
 pub(crate) trait Uses<'a> {
     fn of(parts: &'a Arc<Parts>) -> Self;
 }
@@ -127,7 +128,7 @@ impl<'a, A: Uses<'a>, B: Uses<'a>, C: Uses<'a>> Uses<'a> for (A, B, C) {
     }
 }
 
-/// A node as a client sees it.
+/// A node's endpoint, as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) id: i32,
@@ -137,14 +138,14 @@ pub(crate) struct Node {
 }
 
 impl Parts {
-    /// The node stops: no fetch waits for new data any more.
+    /// Wakes all waiting fetches at shutdown, and stops new ones from waiting.
     pub(crate) fn stop_waiting(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.stop.notify_waiters();
         self.replicas.partitions.all().iter().for_each(|partition| partition.wake_readers());
     }
 
-    /// Completes when the node stops.
+    /// Completes when the node shuts down.
     pub(crate) async fn stopped(&self) {
         let mut stop = std::pin::pin!(self.stop.notified());
         stop.as_mut().enable();
@@ -154,7 +155,7 @@ impl Parts {
     }
 }
 
-/// Where nodes listen under the name of the listener a request came by.
+/// The endpoints of `nodes` for the given listener name.
 pub(crate) fn endpoints_of(image: &ClusterImage, nodes: &[i32], listener: &str) -> Vec<Node> {
     let mut nodes: Vec<i32> = nodes.to_vec();
     nodes.sort_unstable();

@@ -1,4 +1,4 @@
-//! Keeps other users from reading metadata files that Kafka or an earlier release has created.
+//! Prevents other users from reading metadata files created by Kafka or by an earlier release.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -10,7 +10,7 @@ use ottla_partitions::METADATA_TOPIC;
 
 use crate::storage::BOOTSTRAP_FILE;
 
-/// Removes the permissions of others from the files in a metadata directory that may hold secrets.
+/// Removes the "other" permission bits from the files in a metadata directory that may contain secrets.
 pub(crate) fn restrict_metadata_files(root: &Path) {
     let log = if_exists(fs::read_dir(root.join(format!("{METADATA_TOPIC}-0"))));
     let restricted = log.and_then(|entries| {

@@ -1,7 +1,7 @@
-//! Client quotas: what the clients have used recently, and for how long they are throttled.
+//! Client quotas: tracks recent usage and computes throttle times.
 //!
-//! The rules are in crate `quota`; this file has their data. Without any quota a request costs one look at an empty
-//! table. There is no authentication yet, so every client has the user `ANONYMOUS`.
+//! The rules are in the `quota` crate; this file holds their state. If no quotas are set, a request costs one lookup in
+//! an empty table.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -26,14 +26,14 @@ use parking_lot::Mutex;
 
 use crate::request::{ListenerKind, RequestContext};
 
-/// The quotas and their use.
+/// The quota limits and their usage.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     limits: ArcSwap<Limits>,
     used: DashMap<Sharers, Arc<Used>>,
-    /// When unused entries were last removed.
+    /// When idle entries were last removed.
     cleared: AtomicU64,
-    /// Requests that are not charged: those of other brokers.
+    /// Request time that is exempt from quotas, such as that of inter-broker requests.
     exempt: Mutex<ClientRate>,
 }
 
@@ -41,18 +41,18 @@ pub(crate) struct Quotas {
 #[derive(Debug, Default)]
 struct Limits {
     clients: QuotaTable,
-    /// `connection_creation_rate` by address; `None` has the default.
+    /// `connection_creation_rate` by IP address; the key `None` holds the default.
     addresses: HashMap<Option<IpAddr>, u32>,
 }
 
-/// Kind of the quota, user and client id. Clients with the same key share the quota.
+/// Quota type, user and client id. Clients with the same key share the quota.
 type Sharers = (QuotaKind, Box<str>, Box<str>);
 
-/// QuotaUse of one quota by the clients that share it.
+/// The usage of one quota by the clients that share it.
 #[derive(Debug, Default)]
 struct Used {
     meter: Mutex<Meter>,
-    /// Milliseconds for which the clients were throttled.
+    /// Recent throttle times, in milliseconds.
     throttled: Recent,
 }
 
@@ -72,13 +72,13 @@ struct Meter {
     last: MonoTime,
 }
 
-/// Maximum number of entries; a new one beyond that replaces entries that have been unused for a while.
+/// Maximum number of usage entries. Beyond it, a new entry evicts idle ones.
 const SHARERS_MAX: usize = 10_000;
-/// How long an unused entry is still shown.
+/// How long an idle entry is still reported in metrics.
 const SHOWN_FOR: Duration = Duration::from_secs(3_600);
 
 impl Quotas {
-    /// Takes over the quotas in the metadata.
+    /// Loads the quotas from the metadata.
     pub(crate) fn apply(&self, image: &ClusterImage) {
         let mut limits = Limits::default();
         for (entity, values) in image.quotas() {
@@ -101,14 +101,14 @@ impl Quotas {
         self.limits.store(Arc::new(limits));
     }
 
-    /// New connections a second by address, and the default for the others.
+    /// The connection creation rate limits per IP address, and the default for other addresses.
     pub(crate) fn of_addresses(&self) -> (HashMap<IpAddr, u32>, Option<u32>) {
         let limits = self.limits.load();
         let named = limits.addresses.iter().filter_map(|(ip, rate)| Some(((*ip)?, *rate)));
         (named.collect(), limits.addresses.get(&None).copied())
     }
 
-    /// Charges a client, and returns for how long it is throttled.
+    /// Charges `amount` to a client's quota and returns the throttle time.
     fn charge(
         &self,
         kind: QuotaKind,
@@ -130,8 +130,7 @@ impl Quotas {
         wait
     }
 
-    /// Returns whether a consumer may get so many bytes of records now, and for how long it is throttled after the
-    /// answer.
+    /// Returns whether a consumer may receive `bytes` of records now, and its throttle time.
     pub(crate) fn may_have(
         &self,
         bytes: usize,
@@ -149,24 +148,24 @@ impl Quotas {
         let had_nothing = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
         let wait = meter.rate.throttle_time(quota.limit, &window, now);
-        // A batch that exceeds the quota on its own could never be read, so it is sent to a consumer that has had
-        // nothing recently, which is throttled afterwards.
+        // A batch that alone exceeds the quota could never be read, so it is sent if the consumer has no recent usage.
+        // The consumer is throttled afterwards.
         let sends = wait.is_zero() || had_nothing;
         if !sends {
-            // The bytes are not sent, and are charged when the client fetches again.
+            // The bytes are not sent, so refund them; they are charged when the client fetches again.
             meter.rate.record(-(bytes as f64), &window, now);
         }
         used.throttled(wait, now);
         (sends, wait)
     }
 
-    /// Whether there are any quotas.
+    /// Whether any client quota is set.
     pub(crate) fn are_there(&self) -> bool {
         !self.limits.load().clients.is_empty()
     }
 
-    /// Charges a member of a share group for records that are locked for it, and so are sent in any case; returns for how
-    /// long it is throttled.
+    /// Charges a share group member for acquired records, which are sent regardless of the quota. Returns the throttle
+    /// time.
     pub(crate) fn delivered(
         &self,
         bytes: usize,
@@ -177,8 +176,8 @@ impl Quotas {
         self.charge(QuotaKind::Fetch, ctx, bytes as f64, config, now)
     }
 
-    /// Charges a client for the processing time of a request, and for the bytes of a Produce request; returns for how
-    /// long it is throttled. `exempt` requests and those without an answer are not charged for their time.
+    /// Charges a client for a request's processing time, and for the bytes of a Produce request. Returns the throttle
+    /// time. Requests that are `exempt` or have no response are not charged for their time.
     pub(crate) fn settle(
         &self,
         ctx: &RequestContext,
@@ -188,7 +187,7 @@ impl Quotas {
         config: &QuotaConfig,
         now: MonoTime,
     ) -> Duration {
-        // The broker that has forwarded the request charges the client.
+        // The forwarding broker charges the client.
         if ctx.kind == ListenerKind::Controller {
             return Duration::ZERO;
         }
@@ -206,7 +205,7 @@ impl Quotas {
         }
     }
 
-    /// Maximum number of bytes that the quota allows a consumer in one answer, regardless of earlier ones.
+    /// Maximum number of bytes that a consumer's quota allows in one response, regardless of earlier usage.
     pub(crate) fn fetch_max(&self, ctx: &RequestContext, config: &QuotaConfig) -> Option<usize> {
         let limits = self.limits.load();
         let quota = limits.clients.find(QuotaKind::Fetch, ctx.user(), ctx.client())?;
@@ -215,8 +214,8 @@ impl Quotas {
         Some(usize::try_from(whole_number(quota.limit * whole)).unwrap_or(usize::MAX))
     }
 
-    /// The quota for creating and deleting partitions, if the client has one. Requests older than version
-    /// `strict_since` are throttled instead of refused.
+    /// The client's controller mutation quota, if it has one. Requests older than version `strict_since` are throttled
+    /// instead of rejected.
     pub(crate) fn mutations(
         &self,
         ctx: &RequestContext,
@@ -240,8 +239,8 @@ impl Quotas {
         let sharers = (kind, Box::from(quota.user), Box::from(quota.client_id));
         let known = self.used.get(&sharers).map(|used| used.clone());
         let used = known.unwrap_or_else(|| {
-            // Clients choose their client ids freely, so the number of entries is limited; beyond it, a new client is
-            // not recorded.
+            // Clients choose their own client ids, so the number of entries is capped; beyond the cap, a new client's
+            // usage is not tracked.
             match SHARERS_MAX <= self.used.len() && !self.make_room(now) {
                 true => Arc::default(),
                 false => self.used.entry(sharers).or_default().clone(),
@@ -251,7 +250,8 @@ impl Quotas {
         used
     }
 
-    /// Removes entries that have been unused for a minute, at most once a second; false if there is still no room.
+    /// Removes entries that have been idle for a minute, at most once per second. Returns false if the table is still
+    /// full.
     fn make_room(&self, now: MonoTime) -> bool {
         let last = self.cleared.load(Relaxed);
         if now.since(MonoTime::from_nanos(last)) < Duration::from_secs(1) {
@@ -266,7 +266,7 @@ impl Quotas {
         self.used.retain(|_, used| now.since(used.meter.lock().last) < idle);
     }
 
-    /// The quotas that were used in the last hour, with their use.
+    /// The quotas that were used in the last hour, with their usage.
     pub(crate) fn uses(&self, config: &QuotaConfig, now: MonoTime) -> Vec<QuotaUse> {
         self.forget(SHOWN_FOR, now);
         let limits = self.limits.load();
@@ -289,20 +289,20 @@ impl Quotas {
         uses
     }
 
-    /// Percentage of one thread's time that uncharged requests take.
+    /// Time spent on exempt requests, as a percentage of one thread.
     pub(crate) fn exempt_rate(&self, config: &QuotaConfig, now: MonoTime) -> f64 {
         self.exempt.lock().rate(&window(&config.clients), now)
     }
 }
 
-/// A client's quota for creating and deleting partitions.
+/// A client's controller mutation quota, which limits partition creation and deletion.
 #[derive(Debug)]
 pub(crate) struct Mutations {
     used: Arc<Used>,
     limit: f64,
     window: Window,
     strict: bool,
-    /// End of the client's throttle time.
+    /// When the client's throttling ends.
     until: AtomicU64,
 }
 
@@ -319,7 +319,7 @@ impl MutationQuota for Mutations {
         meter.rate.record(taken, &self.window, now);
         let wait = meter.bucket.throttle_time(self.limit, &self.window, now);
         drop(meter);
-        // In newer versions the client is only throttled if a part of its request was refused.
+        // In newer versions, the client is throttled only if part of its request was rejected.
         if !wait.is_zero() && (allowance.refused || !self.strict) {
             self.used.throttled(wait, now);
             self.until.store(now.after(wait).as_nanos(), Relaxed);
@@ -328,7 +328,7 @@ impl MutationQuota for Mutations {
 }
 
 impl Mutations {
-    /// How long the client is still throttled.
+    /// The remaining throttle time.
     pub(crate) fn throttle_time(&self, now: MonoTime) -> Duration {
         MonoTime::from_nanos(self.until.load(Relaxed)).since(now)
     }
@@ -341,7 +341,7 @@ fn since_start(now: MonoTime) -> Duration {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "limits are positive, and a cast stops at the ends"
+    reason = "limits are positive, and the cast saturates"
 )]
 fn whole_number(value: f64) -> u64 {
     value as u64
@@ -371,7 +371,7 @@ mod tests {
         };
         (0..SHARERS_MAX + 100).for_each(|name| come(name, at(5_000)));
         assert_eq!(quotas.used.len(), SHARERS_MAX);
-        // A client that is still active keeps its entry; the idle ones make room.
+        // An active client keeps its entry; idle entries are evicted.
         come(7, at(50_000));
         come(SHARERS_MAX + 1, at(66_000));
         assert_eq!(quotas.used.len(), 2);

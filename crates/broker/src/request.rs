@@ -1,4 +1,4 @@
-//! A request as handlers get it, and what they answer.
+//! The request context that handlers receive, and the reply that they return.
 
 use std::borrow::Cow;
 use std::future::Future;
@@ -13,12 +13,12 @@ use ottla_types::MonoTime;
 
 use crate::authorization::Rights;
 
-/// What a listener is for.
+/// The role of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListenerKind {
-    /// Clients and other brokers.
+    /// Serves clients and other brokers.
     Broker,
-    /// Controllers and brokers that talk to the controller.
+    /// Serves other controllers, and brokers that talk to the controller.
     Controller,
 }
 
@@ -27,15 +27,15 @@ pub(crate) enum ListenerKind {
 pub(crate) struct RequestContext {
     /// The API.
     pub(crate) api: ApiKey,
-    /// Version of request and answer.
+    /// API version of the request and the response.
     pub(crate) version: i16,
-    /// Correlation id, which the answer repeats.
+    /// Correlation id, which the response echoes.
     pub(crate) correlation_id: i32,
     /// Client id.
     pub(crate) client_id: Option<Str>,
-    /// Name of the listener that received the request; answers have the endpoints of this listener.
+    /// Name of the listener that received the request; responses contain the endpoints for this listener.
     pub(crate) listener: Arc<str>,
-    /// What that listener is for.
+    /// The role of that listener.
     pub(crate) kind: ListenerKind,
     /// Address of the client.
     pub(crate) peer: SocketAddr,
@@ -43,56 +43,56 @@ pub(crate) struct RequestContext {
     pub(crate) connection: Arc<ConnectionContext>,
     /// Size of the frame.
     pub(crate) bytes: u64,
-    /// When the frame was received completely.
+    /// When the frame was fully received.
     pub(crate) received: MonoTime,
-    /// When the handler was called: at once, unless the request has waited for the ACLs.
+    /// When the handler was called: immediately, unless the request waited for the ACLs to load.
     pub(crate) begun: MonoTime,
     /// Set for the inner request of an Envelope, whose response is returned as bytes.
     pub(crate) forwarded: bool,
-    /// Who the client is, and what it may do.
+    /// The client's identity and permissions.
     pub(crate) rights: Rights,
 }
 
 impl RequestContext {
-    /// The client id, or the empty text.
+    /// The client id, or an empty string.
     pub(crate) fn client(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()
     }
 
-    /// The name of the user.
+    /// The principal's name.
     pub(crate) fn user(&self) -> &str {
         self.rights.identity.principal.name()
     }
 }
 
-/// A response that comes later.
+/// A deferred reply.
 pub(crate) type Pending<R> = Pin<Box<dyn Future<Output = Reply<R>> + Send>>;
 
-/// What a handler answers.
+/// The result of a handler.
 pub(crate) enum Reply<R> {
-    /// The response.
+    /// An immediate response.
     Now(R),
-    /// The response is the future's result, which must not be `Later` again.
+    /// A deferred reply. The future must not resolve to `Later` again.
     Later(Pending<R>),
-    /// No response is wanted (Produce with acks=0).
+    /// No response is sent (Produce with acks=0).
     Nothing,
     /// Closes the connection, for this reason.
     Close(Cow<'static, str>),
 }
 
 impl<R: Send + 'static> Reply<R> {
-    /// A response that comes later.
+    /// Creates a deferred reply from a future that yields the response.
     pub(crate) fn later(wait: impl Future<Output = R> + Send + 'static) -> Self {
         Self::Later(Box::pin(async move { Self::Now(wait.await) }))
     }
 
-    /// The same reply, whose wait goes on in a task of its own if the connection closes. A task from the beginning would
-    /// lose the order of the connection's requests.
+    /// Makes a deferred reply run to completion in a separate task if the connection closes. Spawning the task up front
+    /// would break the ordering of the connection's requests.
     pub(crate) fn completed_in_any_case(self) -> Self {
         let Self::Later(wait) = self else { return self };
         let mut unfinished = Unfinished(Some(wait));
         Self::Later(Box::pin(async move {
-            let reply = unfinished.0.as_mut().expect("it is taken only below").await;
+            let reply = unfinished.0.as_mut().expect("the future is only taken below").await;
             unfinished.0.take();
             reply
         }))

@@ -1,4 +1,4 @@
-//! Measures one request from the arrival of its frame to its answer.
+//! Measures one request from the arrival of its frame to its response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, MonoTime};
 use crate::parts::Parts;
 use crate::request::RequestContext;
 
-/// Measures one request from the arrival of its frame to its answer.
+/// Measures one request from the arrival of its frame to its response.
 pub(crate) struct RequestTimer {
     parts: Arc<Parts>,
     request: Arc<OneRequest>,
@@ -20,7 +20,7 @@ pub(crate) struct RequestTimer {
     received: MonoTime,
     begun: MonoTime,
     local: Option<Duration>,
-    /// For how long the client is throttled after the answer.
+    /// The client's throttle time.
     throttle: Duration,
     sender: Sender,
     traced: Option<Box<Traced>>,
@@ -49,17 +49,17 @@ impl RequestTimer {
         }
     }
 
-    /// Ends the handler's own time; from here on the request waits.
+    /// Ends the local processing time; the rest counts as remote time.
     pub(crate) fn waits(&mut self) {
         self.local = Some(self.parts.node.clock.now().since(self.begun));
     }
 
-    /// The parts of the node.
+    /// The node's components.
     pub(crate) fn parts(&self) -> &Arc<Parts> {
         &self.parts
     }
 
-    /// Processing time of the request so far, without waiting.
+    /// The request's processing time so far, excluding waits.
     pub(crate) fn worked(&self, now: MonoTime) -> Duration {
         self.local.unwrap_or_else(|| now.since(self.begun))
     }
@@ -69,12 +69,12 @@ impl RequestTimer {
         self.sender
     }
 
-    /// Sets for how long the client is throttled after the answer.
+    /// Sets the client's throttle time.
     pub(crate) fn throttled(&mut self, wait: Duration) {
         self.throttle = wait;
     }
 
-    /// Ends the measurement, and counts the errors in the answer, success included.
+    /// Ends the measurement and counts the response's error codes, including NONE.
     pub(crate) fn answered(&self, errors: Option<&ErrorTally>) {
         for (code, count) in errors.into_iter().flat_map(ErrorTally::iter) {
             let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);

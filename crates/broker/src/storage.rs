@@ -1,8 +1,8 @@
-//! Formats a node's log directories as `kafka-storage format` does, and reads what is in them.
+//! Formats a node's log directories like `kafka-storage format`, and reads their contents.
 //!
 //! Formatting writes `meta.properties` and `bootstrap.checkpoint` to every log directory and, for a dynamic quorum, the
-//! `0-0` checkpoint with the first voters. A server formats on its own only if nothing can be lost: every directory is
-//! empty, and there is no other voter.
+//! `0-0` checkpoint with the initial voters. A server formats automatically only if nothing can be lost: every
+//! directory is empty and there is no other voter.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
@@ -22,26 +22,25 @@ use ottla_quorum::{
 use ottla_record::DecompressLimits;
 use ottla_types::{DirectoryId, NodeId, Timestamp, TopicPartition, Uuid, WallTime};
 
-/// File with the records that a new cluster begins with.
+/// The file with a new cluster's bootstrap records.
 pub(crate) const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
-/// Source of the first voters.
+/// The source of the initial voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FirstVoters {
-    /// `controller.quorum.voters` names them.
+    /// The voters listed in `controller.quorum.voters`.
     Static,
     /// This node alone (`--standalone`).
     Standalone,
-    /// These (`--initial-controllers`).
+    /// An explicit voter set (`--initial-controllers`).
     Initial(VoterSet),
-    /// Not known here: this node joins an existing quorum (`--no-initial-controllers`, or a node that is only a
-    /// broker).
+    /// No initial voters: this node joins an existing quorum (`--no-initial-controllers`, or a broker-only node).
     None,
 }
 
 impl FirstVoters {
-    /// The directory id that the voters prescribe for this node's metadata directory, if they do.
+    /// The id that the initial voters specify for this node's metadata log directory, if any.
     fn directory_of(&self, node: NodeId) -> Option<DirectoryId> {
         let Self::Initial(voters) = self else { return None };
         voters.get(node)?.key.directory
@@ -52,31 +51,31 @@ impl FirstVoters {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FormatOptions {
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// The first voters.
+    /// The initial voters.
     pub voters: FirstVoters,
-    /// First metadata records of the cluster.
+    /// The cluster's bootstrap records.
     pub bootstrap: Bootstrap,
     /// Skip directories that are already formatted.
     pub ignore_formatted: bool,
 }
 
 impl FormatOptions {
-    /// Options for this cluster with these first voters and records.
+    /// Creates options with the given cluster id, initial voters and bootstrap records.
     pub fn new(cluster_id: impl Into<String>, voters: FirstVoters, bootstrap: Bootstrap) -> Self {
         Self { cluster_id: cluster_id.into(), voters, bootstrap, ignore_formatted: false }
     }
 }
 
-/// Directories that cannot be formatted or read.
+/// An error in formatting or reading log directories.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
     /// A directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// A directory is formatted already.
+    /// A directory is already formatted.
     #[error("log directory {} is already formatted", .0.display())]
     Formatted(PathBuf),
     /// A directory is not formatted.
@@ -95,9 +94,9 @@ pub enum StorageError {
         .0.display()
     )]
     ZooKeeper(PathBuf),
-    /// The metadata log of a controller is not in the configured directory.
+    /// A controller's metadata log is not in the configured directory.
     #[error(
-        "the metadata log of this node is in {}, and the configuration says {}",
+        "this node's metadata log is in {}, but the configured metadata log directory is {}",
         found.display(), expected.display()
     )]
     MetadataElsewhere {
@@ -114,11 +113,11 @@ pub enum StorageError {
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// What does not fit: `cluster` or `node`.
+        /// Which id differs: `cluster` or `node`.
         what: &'static str,
-        /// What the directory says.
+        /// The id found in the directory.
         found: String,
-        /// What the configuration says.
+        /// The expected id.
         expected: String,
     },
     /// The disk returned an error.
@@ -126,36 +125,36 @@ pub enum StorageError {
     Disk {
         /// The file.
         path: PathBuf,
-        /// The system's error.
+        /// The operating system error.
         #[source]
         source: std::io::Error,
     },
-    /// The feature levels do not go together.
+    /// The feature levels are incompatible.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    /// A checkpoint is damaged.
-    #[error("{} is damaged", path.display())]
+    /// A checkpoint is corrupt.
+    #[error("{} is corrupt", path.display())]
     Checkpoint {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         #[source]
         source: SnapshotError,
     },
-    /// A record cannot be read or written.
-    #[error("a record of {} cannot be used: {reason}", path.display())]
+    /// A record failed to decode or encode.
+    #[error("invalid record in {}: {reason}", path.display())]
     Record {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Why the record is invalid.
         reason: String,
     },
 }
 
-/// Opens and locks every log directory of the configuration.
+/// Opens and locks every configured log directory.
 ///
 /// # Errors
-/// One of them cannot be used.
+/// Fails if any directory cannot be opened or locked.
 pub fn open_directories(
     config: &BrokerConfig,
 ) -> Result<Vec<LogDirectory<FsStorage>>, StorageError> {
@@ -172,7 +171,7 @@ pub fn open_directories(
     Ok(opened)
 }
 
-/// A locked directory may have been locked by this node itself, under another path.
+/// Detects whether a locked directory was locked by this node itself, under another path.
 fn name_twin(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> StorageError {
     let DirectoryError::Locked(path) = error else { return error.into() };
     let real = std::fs::canonicalize(&path).ok();
@@ -185,15 +184,15 @@ fn name_twin(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> Stora
     }
 }
 
-/// The log directories at the start of a node.
+/// The log directories found at startup.
 pub(crate) struct FoundDirectories {
     pub(crate) usable: Vec<LogDirectory<FsStorage>>,
-    /// Directories whose disk fails, which the node can go without.
+    /// Directories with disk errors that the node can run without.
     pub(crate) failed: Vec<(String, std::io::Error)>,
 }
 
-/// Opens and locks the directories that work. A node can go without a failed directory, unless it is the last one or
-/// the one with the metadata.
+/// Opens and locks the usable directories. A node can run without a failed directory, unless it is the last one or the
+/// metadata log directory.
 pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories, StorageError> {
     let mut paths: Vec<&String> = config.dirs.log_dirs.iter().collect();
     if !paths.contains(&&config.dirs.metadata_log_dir) {
@@ -204,7 +203,7 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
     for path in paths {
         match LogDirectory::open(storage.clone(), Path::new(path)) {
             Ok(directory) => found.usable.push(directory),
-            // A directory that lacks space for its journal's records would be taken for a failed disk.
+            // A directory without space for its journal's records must not be mistaken for a failed disk.
             Err(DirectoryError::Disk { source, .. })
                 if *path != config.dirs.metadata_log_dir && Shortage::of(&source).is_none() =>
             {
@@ -227,10 +226,10 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
     }
 }
 
-/// Formats opened directories, and returns the paths of those that were formatted now.
+/// Formats opened directories, and returns the paths of the newly formatted ones.
 ///
 /// # Errors
-/// A directory is formatted already, for this cluster and node or for others, or the disk failed.
+/// Fails if a directory is already formatted, whether for this cluster and node or for another, or on a disk error.
 pub fn format(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
@@ -310,7 +309,7 @@ pub(crate) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
             port: listener.port,
         })
         .collect();
-    // Other nodes use the first one, so the configured order is kept, as in Kafka.
+    // Other nodes use the first endpoint, so keep the configured order, as Kafka does.
     let order = |name: &str| config.listeners.controller_names.iter().position(|n| n == name);
     endpoints.sort_by_key(|endpoint| order(&endpoint.name));
     endpoints
@@ -341,7 +340,7 @@ fn replace(path: &Path, bytes: &Bytes) -> Result<(), StorageError> {
         .map_err(|source| StorageError::Disk { path: path.to_owned(), source })
 }
 
-/// Reads the bootstrap records that formatting has written, if there are any.
+/// Reads the bootstrap records written at format time, if any.
 pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, StorageError> {
     let path = directory.join(BOOTSTRAP_FILE);
     let disk = |source| StorageError::Disk { path: path.clone(), source };
@@ -363,8 +362,8 @@ pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, Stor
     Ok(Some(Bootstrap::from_records(records)?))
 }
 
-/// Whether this node may format on its own: only if it can be the only voter. A node that is configured to ask another
-/// controller would create a second cluster.
+/// Whether this node may format automatically, which requires that it can be the only voter. A node that is configured
+/// to contact another controller would create a second cluster.
 pub fn may_format_itself(config: &BrokerConfig) -> bool {
     let alone = |id: &NodeId| *id == config.node_id;
     let voters = &config.quorum.voters;
@@ -420,11 +419,11 @@ fn some_names(path: &Path) -> Vec<String> {
 const NAMES_MAX: usize = 3;
 
 fn held(names: &[String]) -> String {
-    if names.is_empty() { String::new() } else { format!(", and holds {}", names.join(", ")) }
+    if names.is_empty() { String::new() } else { format!(", and contains {}", names.join(", ")) }
 }
 
-/// Checks that a broker that ran with ZooKeeper was migrated. Then it has followed the controllers and knows the topics
-/// from them; before that, all topics would seem to be deleted.
+/// Checks that a former ZooKeeper broker has been migrated. A migrated broker has replicated the metadata log and knows
+/// its topics; otherwise all topics would appear to be deleted.
 fn check_migrated(
     config: &BrokerConfig,
     directories: &[LogDirectory<FsStorage>],
@@ -439,8 +438,8 @@ fn check_migrated(
     }
 }
 
-/// Checks that a controller finds its metadata log. Without it the controller would start with empty metadata. This
-/// happens if `log.dirs` has the same directories in another order, or `metadata.log.dir` has changed.
+/// Checks that a controller's metadata log is in the configured directory; otherwise it would start with empty
+/// metadata. This happens if `log.dirs` was reordered or `metadata.log.dir` has changed.
 fn check_metadata_place(config: &BrokerConfig) -> Result<(), StorageError> {
     let expected = &config.dirs.metadata_log_dir;
     let found = config.dirs.log_dirs.iter().find(|path| has_metadata(path));
@@ -457,10 +456,10 @@ fn has_metadata(directory: &str) -> bool {
     Path::new(directory).join(format!("{METADATA_TOPIC}-0")).join(QUORUM_STATE_FILE).exists()
 }
 
-/// Completes `meta.properties` files of older Kafka releases; returns the id of the directory with the metadata. Before
-/// 3.7 directories had no ids, which brokers need for their registration; Kafka adds them too. Directories of a broker
-/// that was migrated from ZooKeeper become those of a KRaft broker, so that they are accepted even if the metadata log
-/// must be fetched again.
+/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory.
+/// Before 3.7, directories had no ids, which brokers need for registration; Kafka adds them too. Files of a broker
+/// migrated from ZooKeeper are converted to the KRaft format, so that they are accepted even if the metadata log must
+/// be fetched again.
 pub(crate) fn identify(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
@@ -473,7 +472,7 @@ pub(crate) fn identify(
         let id = meta.directory_id.unwrap_or_else(|| DirectoryId(random_uuid()));
         let meta = MetaProperties { directory_id: Some(id), ..meta.clone() };
         let path = directory.path().display();
-        tracing::info!(%path, %id, "meta.properties of an older Kafka are completed");
+        tracing::info!(%path, %id, "upgrading meta.properties from an older Kafka release");
         directory.write_meta(meta)?;
     }
     let root = Path::new(&config.dirs.metadata_log_dir);
@@ -509,14 +508,14 @@ pub fn random_uuid() -> Uuid {
     }
 }
 
-/// Reads `--initial-controllers`: `id@host:port:directory-id,...`.
+/// Parses `--initial-controllers`: `id@host:port:directory-id,...`.
 ///
 /// # Errors
-/// The text is malformed; the error says why.
+/// Fails if an entry is malformed; the message quotes the entry.
 pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, String> {
     let listener = config.listeners.controller_names.first().cloned().unwrap_or_default();
     let voters = text.split(',').map(|entry| {
-        let wrong = || format!("{entry:?} is not id@host:port:directory-id");
+        let wrong = || format!("{entry:?} is not in the format id@host:port:directory-id");
         let (id, rest) = entry.trim().split_once('@').ok_or_else(wrong)?;
         let (address, directory) = rest.rsplit_once(':').ok_or_else(wrong)?;
         let address = ottla_config::host_port(address).ok_or_else(wrong)?;
@@ -528,7 +527,7 @@ pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, Strin
     Ok(VoterSet::new(voters.collect::<Result<Vec<_>, String>>()?))
 }
 
-/// Reads the `meta.properties` of every log directory. Those of a running node are locked, which is returned as an
+/// Reads the `meta.properties` of every log directory. A running node's directories are locked, which is reported as an
 /// error.
 pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
     let storage = Arc::new(FsStorage::default());

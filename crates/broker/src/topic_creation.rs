@@ -1,4 +1,4 @@
-//! Creates topics that clients ask for and that do not exist, internal ones among them.
+//! Auto-creates missing topics that clients request, including internal topics.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,24 +14,26 @@ use parking_lot::Mutex;
 use crate::api::forward::send_for_client;
 use crate::request::RequestContext;
 
-/// Every KRaft controller has it. From version 6 on a client above its mutation quota is rejected (KIP-599).
+/// Supported by every KRaft controller. Since version 6, a client that exceeds its mutation quota is rejected
+/// (KIP-599).
 const CREATE_TOPICS_VERSION: i16 = 7;
 
-/// Asks the controller for missing topics, for each only once at a time.
+/// Requests missing topics from the controller, with at most one request in flight per topic.
 pub(crate) struct TopicCreation {
     node: Arc<NodeContext>,
     forwarder: Forwarder,
-    /// Topics whose creation was requested and has not been answered yet.
+    /// Topics with a creation request in flight.
     creating: Mutex<HashSet<TopicName>>,
 }
 
 impl TopicCreation {
-    /// No topic is being created.
+    /// Creates an instance with no requests in flight.
     pub(crate) fn new(node: Arc<NodeContext>, forwarder: Forwarder) -> Self {
         Self { node, forwarder, creating: Mutex::default() }
     }
 
-    /// Asks the controller to create topics, in the name of `client` or of this broker; returns at once.
+    /// Asks the controller to create topics on behalf of `client`, or of this broker if it is `None`. Returns
+    /// immediately.
     pub(crate) fn create_missing(
         self: &Arc<Self>,
         topics: Vec<TopicName>,
@@ -59,7 +61,7 @@ impl TopicCreation {
         });
     }
 
-    /// Creates topics; returns those that the controller has refused, with its reasons.
+    /// Creates topics, and returns the ones that the controller rejected, with the reasons.
     pub(crate) async fn create(
         &self,
         topics: Vec<CreatableTopic>,
@@ -76,9 +78,9 @@ impl TopicCreation {
             }
             None => self.forwarder.send(&request).await,
         };
-        let answered = answered.map(|it| it.topics).inspect_err(
-            |error| tracing::warn!(%error, "topics could not be created automatically"),
-        );
+        let answered = answered
+            .map(|it| it.topics)
+            .inspect_err(|error| tracing::warn!(%error, "failed to auto-create topics"));
         let mut refused = Vec::new();
         for topic in answered.unwrap_or_default() {
             let code =
@@ -95,7 +97,7 @@ impl TopicCreation {
             };
             let advice = (code == ErrorCode::InvalidReplicationFactor)
                 .then(|| format!("lower {key} to the number of brokers"));
-            tracing::warn!(%name, %code, why, advice, "a topic could not be created automatically");
+            tracing::warn!(%name, %code, why, advice, "failed to auto-create topic");
             refused.push((name, why.unwrap_or_else(|| code.message()).to_owned()));
         }
         refused
@@ -144,7 +146,7 @@ impl TopicCreation {
     }
 }
 
-/// Its coordinators delete old records themselves.
+/// The share state topic has no retention limit, because share coordinators delete old records themselves.
 fn share_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
     let (segment, min_isr) =
         (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());

@@ -1,11 +1,11 @@
-//! A node in this process whose topics are compacted: they shrink, and no reader misses a newest value,
-//! and a log that cannot be compacted does not keep the others from it.
+//! Log compaction on an in-process node: compacted topics shrink, consumers still see the latest value of every key,
+//! and an uncleanable log does not block the others.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::disallowed_methods,
-    reason = "test code: a panic is how it fails, and it looks at the files itself"
+    reason = "test code fails by panicking, and inspects files directly"
 )]
 
 use std::collections::BTreeMap;
@@ -99,7 +99,7 @@ impl Bench {
         assert_eq!(response.responses[0].error_code, 0);
     }
 
-    /// Writes a batch of keys with one value, once the topic can be written to.
+    /// Produces one batch with the same value for every key, retrying until the topic is writable.
     async fn produce(&self, topic: &str, keys: &[String], value: &str) {
         let mut batch = BatchBuilder::new(Compression::None);
         for key in keys {
@@ -137,7 +137,7 @@ impl Bench {
         tokio::time::timeout(PATIENCE, write).await.unwrap();
     }
 
-    /// Twenty rounds over ten keys, the last with the value `19`.
+    /// Produces twenty rounds of ten keys; the last round has the value `19`.
     async fn fill(&self, topic: &str) {
         let keys: Vec<_> = (0..10).map(|key| format!("k{key}")).collect();
         for round in 0..20 {
@@ -145,7 +145,7 @@ impl Bench {
         }
     }
 
-    /// Every record that a consumer gets: offset, key and value.
+    /// Consumes the whole topic, and returns each record's offset, key and value.
     async fn consume(&self, topic: &str) -> Vec<(u64, String, String)> {
         let mut from = 0;
         let mut records = Vec::new();
@@ -169,7 +169,7 @@ impl Bench {
             let response = self.client.send_capped(&request, 12, PATIENCE).await.unwrap();
             let answer = &response.responses[0].partitions[0];
             if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
-                // After a start a broker may still be on its way to lead.
+                // After startup the broker may not be the leader yet.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -214,7 +214,7 @@ impl Bench {
         assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "{what}");
     }
 
-    /// Waits until there is at most one record of a key but for those in the newest segments.
+    /// Waits until each key has at most one record outside the newest segments.
     async fn until_compacted(&self, topic: &str) -> Vec<(u64, String, String)> {
         self.until("compacted", async || self.consume(topic).await.len() < 60).await;
         self.consume(topic).await
@@ -249,7 +249,7 @@ async fn a_compacted_topic_shrinks_and_keeps_every_keys_newest_value() {
     assert_eq!(newest(&records).len(), 10);
     assert!(newest(&records).values().all(|value| *value == "19"), "{records:?}");
     assert!(records.is_sorted_by(|a, b| a.0 < b.0));
-    assert_eq!(bench.consume("d").await.len(), 200, "the other one is as it was");
+    assert_eq!(bench.consume("d").await.len(), 200, "the non-compacted topic is unchanged");
     bench.until("a checkpoint", async || checkpoint(folder.path()).contains("\nc 0 ")).await;
     assert!(!checkpoint(folder.path()).contains("\nd 0 "));
     bench
@@ -260,7 +260,7 @@ async fn a_compacted_topic_shrinks_and_keeps_every_keys_newest_value() {
         .await;
     assert_eq!(bench.metric("kafka_log_logcleaner_deadthreadcount ").await, 0.0);
     bench.stop().await;
-    // It goes on where it was.
+    // After a restart, the cleaner resumes from its checkpoint.
     let before = checkpoint(folder.path());
     let bench = Bench::start(folder.path(), &[]).await;
     let again = bench.consume("c").await;
@@ -297,7 +297,7 @@ async fn committed_offsets_do_not_pile_up() {
         }],
         ..Default::default()
     };
-    // The first question for a coordinator makes its topic.
+    // The first FindCoordinator request creates the offsets topic.
     let question =
         FindCoordinatorRequest { coordinator_keys: vec![Str::from("g")], ..Default::default() };
     bench
@@ -342,7 +342,7 @@ async fn committed_offsets_do_not_pile_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_log_keeps_no_other_from_being_compacted() {
     let folder = Folder::new("compaction").unwrap();
-    // First nothing is dirty enough.
+    // Start with the cleaner disabled, so that nothing is compacted yet.
     let bench = Bench::start(folder.path(), &[("log.cleaner.enable", "false")]).await;
     bench.create("bad", COMPACTED).await;
     bench.create("good", COMPACTED).await;
@@ -361,8 +361,8 @@ async fn a_damaged_log_keeps_no_other_from_being_compacted() {
     bench.until("uncleanable", async || bench.metric(&count).await == 1.0).await;
     let bytes = format!("kafka_log_logcleanermanager_uncleanable_bytes{labels}");
     assert!(bench.metric(&bytes).await > 5000.0);
-    assert_eq!(std::fs::read(&damaged).unwrap(), content, "nothing was touched");
-    // It goes on growing.
+    assert_eq!(std::fs::read(&damaged).unwrap(), content, "the corrupt segment is unchanged");
+    // The uncleanable log still accepts writes.
     bench.produce("bad", &["k".to_owned()], "v").await;
     bench.stop().await;
 }
@@ -374,9 +374,9 @@ async fn a_slow_pass_holds_up_no_client() {
     let bench = Bench::start(folder.path(), &slow).await;
     bench.create("c", COMPACTED).await;
     bench.fill("c").await;
-    // A pass is under way: the log was looked at, and is busy since.
+    // Cleaning is in progress: the dirty ratio was computed, and the throttled cleaner has been busy since.
     bench
-        .until("looked at", async || {
+        .until("the cleaner has selected the log", async || {
             bench.metric("kafka_log_logcleanermanager_max_dirty_percent ").await > 0.0
         })
         .await;

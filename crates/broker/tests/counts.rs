@@ -1,13 +1,9 @@
-//! What one request costs, counted: allocations of the whole node, in its steady state.
+//! Counts the allocations per request across the whole node, in steady state.
 //!
-//! The client is a thread that allocates nothing; what a node does besides, it does for thousands of
-//! requests together.
+//! The client is a thread that does not allocate, and the node's background work is amortized over thousands of
+//! requests.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -40,42 +36,46 @@ async fn a_request_allocates_little() {
     let address = node.bootstrap_addresses()[0];
     let topic_id = create(address, TOPIC, 1).await;
     for (what, request, most) in [
-        // The answer.
+        // One allocation for the response.
         ("produce", produce(13, topic_id), 1.0),
-        // And the topic's name in it.
+        // One more for the topic name in the response.
         ("produce by name", produce(12, topic_id), 2.0),
-        // The answer, and what holds the records that it shares.
+        // The response, and the holder of the records that it shares.
         ("fetch", fetch(17, topic_id), 2.0),
         ("fetch by name", fetch(12, topic_id), 2.0),
     ] {
         let counting = tokio::task::spawn_blocking(move || count(address, &request));
         let (each, bytes) = counting.await.unwrap();
-        // What the node does besides takes a few in all.
-        assert!(each <= most + 0.1, "{what}: {each:.2} allocations a request, not {most}");
-        // Nowhere is room made for a copy of the records.
-        assert!(bytes < 2048.0, "{what}: {bytes:.0} bytes allocated a request");
+        // The margin covers a few allocations by background work.
+        assert!(
+            each <= most + 0.1,
+            "{what}: {each:.2} allocations per request, expected at most {most}"
+        );
+        // The records are never copied.
+        assert!(bytes < 2048.0, "{what}: {bytes:.0} bytes allocated per request");
     }
     scrapes_leave_nothing_behind(&node).await;
     node.shutdown(PATIENCE).await;
 }
 
-/// A partition without traffic has series only while `/metrics` is read: between scrapes they take no memory.
+/// An idle partition's series exist only while `/metrics` is being read, so they use no memory between scrapes.
 async fn scrapes_leave_nothing_behind(node: &Node) {
     let http = node.http_address().unwrap();
     let scrape = || async move { tokio::task::spawn_blocking(move || scrape(http)).await.unwrap() };
-    // What any scrape needs is there after the first.
+    // The first scrape allocates the state that all scrapes share.
     scrape().await;
     let mut left = Vec::new();
-    // What scrapes keep, they keep of each topic. The node's work on a new topic may still allocate after the baseline is taken.
+    // A leak would show for every topic. Try several, because setting up a new topic may still allocate after the
+    // baseline is taken.
     for topic in ["idle-1", "idle-2", "idle-3"] {
         create(node.bootstrap_addresses()[0], topic, IDLE).await;
         let before = Memory::held();
         let mut each = u64::MAX;
-        // What stays does so after each scrape; what the node does besides may be there after one.
+        // A leak shows after every scrape, and background work only after some, so take the minimum.
         for _ in 0..10 {
             let text = scrape().await;
             let series = text.matches(&format!("topic=\"{topic}\"")).count();
-            assert!(IDLE as usize * 10 < series, "{series} series of idle partitions");
+            assert!(IDLE as usize * 10 < series, "only {series} series for the idle partitions");
             drop(text);
             each = each.min(Memory::held().saturating_sub(before) / u64::from(IDLE));
         }
@@ -84,7 +84,7 @@ async fn scrapes_leave_nothing_behind(node: &Node) {
         }
         left.push(each);
     }
-    panic!("scrapes left {left:?} bytes of each idle partition behind");
+    panic!("scrapes retained {left:?} bytes per idle partition");
 }
 
 fn scrape(address: SocketAddr) -> String {
@@ -96,7 +96,7 @@ fn scrape(address: SocketAddr) -> String {
     text
 }
 
-/// Allocations and their bytes a request, when it is asked again and again on one connection.
+/// Allocation count and bytes per request, when the request is repeated on one connection.
 fn count(address: SocketAddr, request: &[u8]) -> (f64, f64) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_nodelay(true).unwrap();
@@ -139,13 +139,13 @@ async fn create(address: SocketAddr, topic: &str, partitions: u32) -> Uuid {
     let new =
         NewTopic { name: topic.to_owned(), partitions: Some(partitions), ..NewTopic::default() };
     let id = admin.create_topics(&[new], false).await.unwrap().pop().unwrap().unwrap().id;
-    // The controller answers first; the broker learns of the topic a moment later.
+    // The controller responds first; the broker learns of the topic a moment later.
     let known = async { while admin.client().refreshed_topic(topic, false).await.is_err() {} };
     tokio::time::timeout(PATIENCE, known).await.unwrap();
     id
 }
 
-/// One batch of 16 KiB, acks=1.
+/// A Produce request with one 16 KiB batch and acks=1.
 fn produce(version: i16, topic_id: Uuid) -> Vec<u8> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let mut builder = BatchBuilder::new(Compression::None);
@@ -165,7 +165,7 @@ fn produce(version: i16, topic_id: Uuid) -> Vec<u8> {
     frame(ApiKey::Produce, version, &request)
 }
 
-/// The first batch.
+/// A Fetch request for the first batch.
 fn fetch(version: i16, topic_id: Uuid) -> Vec<u8> {
     let partition = FetchPartition { partition_max_bytes: 16 << 10, ..Default::default() };
     let topic = FetchTopic { topic: TOPIC.into(), topic_id, partitions: [partition].into() };

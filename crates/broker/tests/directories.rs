@@ -1,11 +1,7 @@
-//! A node in this process with several log directories: replicas move between them while clients
-//! go on, moves are given up and resumed, and a directory that fails takes away only what is in it.
+//! An in-process node with several log directories: replicas move between them under client load, moves are cancelled
+//! and resumed, and a failed directory takes only its own partitions offline.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,7 +59,7 @@ fn path(folder: &Path, dir: &str) -> String {
     folder.join(dir).display().to_string()
 }
 
-/// Directories of a topic's first partition in a log directory.
+/// The names of a topic's partition directories in a log directory.
 fn found(folder: &Path, dir: &str, topic: &str) -> Vec<String> {
     let entries = std::fs::read_dir(folder.join(dir)).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());
@@ -90,7 +86,7 @@ impl Bench {
         self.node.shutdown(PATIENCE).await;
     }
 
-    /// Creates a topic and waits until it can be written to.
+    /// Creates a topic and waits until it is writable.
     async fn create(&self, topic: &str, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: Str::from(*name),
@@ -161,7 +157,7 @@ impl Bench {
         assert!(waited.is_ok(), "{last:?} instead of {expected:?}");
     }
 
-    /// The last offset of a topic's first partition.
+    /// The latest offset of a topic's first partition.
     async fn end(&self, topic: &str) -> i64 {
         let request = ListOffsetsRequest {
             replica_id: -1,
@@ -175,7 +171,7 @@ impl Bench {
             }],
             ..Default::default()
         };
-        // After a start a broker may still be on its way to lead.
+        // After startup the broker may not be the leader yet.
         let ask = async {
             loop {
                 let response = self.client.send_capped(&request, 9, PATIENCE).await.unwrap();
@@ -206,7 +202,8 @@ impl Bench {
         ErrorCode::from_code(result.partitions[0].error_code).unwrap()
     }
 
-    /// Directories with a replica of the topic: name, `>` if it is on its way, `!` if it failed.
+    /// The directories that hold a replica of the topic, with `>` appended for a future replica. Failed directories are
+    /// listed with `!`.
     async fn describe(&self, topic: &str) -> Vec<String> {
         let request = DescribeLogDirsRequest { topics: None };
         let response = self.client.send(&request).await.unwrap();
@@ -256,8 +253,8 @@ impl Bench {
         assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
     }
 
-    /// What creating a topic with a partition would be answered, placed by the controller and by the client, and
-    /// another partition of a topic.
+    /// The error codes of validate-only requests to create a topic and to add a partition to `other`, each with
+    /// automatic and manual assignment.
     async fn placed(&self, other: &str) -> [ErrorCode; 4] {
         let mut codes = [ErrorCode::None; 4];
         for (place, assigned) in [false, true].into_iter().enumerate() {
@@ -307,7 +304,7 @@ impl Bench {
         assert!(waited.is_ok(), "{last:?} instead of {expected:?}");
     }
 
-    /// Names of the directories that say that they are cordoned.
+    /// Names of the directories that are reported as cordoned.
     async fn cordoned(&self) -> Vec<String> {
         let response = self.client.send(&DescribeLogDirsRequest { topics: None }).await.unwrap();
         let cordoned = response.results.iter().filter(|result| result.is_cordoned);
@@ -339,7 +336,7 @@ async fn a_replica_moves_while_producers_go_on() {
     let mut both = vec![from[0].clone(), format!("{to}>")];
     both.sort();
     assert_eq!(bench.describe("orders").await, both);
-    // Again is fine, and so is to think better of it.
+    // Repeating the request is allowed, and so is cancelling the move.
     assert_eq!(bench.alter("orders", 0, &target).await, ErrorCode::None);
     let back = path(folder.path(), &from[0]);
     assert_eq!(bench.alter("orders", 0, &back).await, ErrorCode::None);
@@ -353,7 +350,7 @@ async fn a_replica_moves_while_producers_go_on() {
     while bench.describe("orders").await != [to] {
         assert_eq!(bench.produce("orders", 50_000).await, ErrorCode::None);
         sent += 1;
-        assert!(sent < 100_000, "the move comes to its end");
+        assert!(sent < 100_000, "the move must finish");
     }
     assert_eq!(bench.end("orders").await, sent);
     assert_eq!(bench.produce("orders", 1_000).await, ErrorCode::None);
@@ -398,7 +395,7 @@ async fn a_move_goes_on_after_a_restart_and_ends_with_its_topic() {
     bench.stop().await;
 }
 
-/// Or a power cut soon after would seem to have torn records that were safe.
+/// Otherwise a power loss soon afterwards would appear to have torn records that were already flushed.
 #[tokio::test]
 async fn a_topic_of_an_old_name_does_not_inherit_what_was_safe() {
     let folder = Folder::new("directories").unwrap();
@@ -437,13 +434,13 @@ async fn wrong_moves_are_refused_in_kafkas_order() {
     ] {
         assert_eq!(bench.alter(topic, partition, dir).await, expected, "{topic} {dir}");
     }
-    // A topic that comes later goes where it was to go.
+    // A topic that is created later uses the requested directory.
     for topic in ["later", "much-later"] {
         assert_eq!(bench.alter(topic, 0, &to).await, ErrorCode::UnknownTopicOrPartition);
         bench.create(topic, &[]).await;
         bench.until_described(topic, &["b"]).await;
     }
-    // Cordoned directories take nothing; that can change while the broker runs.
+    // Cordoned directories accept no new replicas, and can be changed dynamically.
     bench.set_config(4, "1", "cordoned.log.dirs", &to).await;
     let mut last = ErrorCode::None;
     let cordoned = async {
@@ -460,7 +457,7 @@ async fn wrong_moves_are_refused_in_kafkas_order() {
     bench.stop().await;
 }
 
-/// KIP-1066, as Kafka's CordonedLogDirsIntegrationTest has it.
+/// KIP-1066, as in Kafka's CordonedLogDirsIntegrationTest.
 #[tokio::test]
 async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
     const NONE_LEFT: [ErrorCode; 4] = [
@@ -478,7 +475,7 @@ async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
         bench.set_config(4, "1", "cordoned.log.dirs", every).await;
         bench.until_placed("orders", NONE_LEFT).await;
         assert_eq!(bench.cordoned().await, ["a", "b"]);
-        // What is there stays in service.
+        // Existing replicas stay in service.
         assert_eq!(bench.produce("orders", 10).await, ErrorCode::None);
         bench.set_config(4, "1", "cordoned.log.dirs", &path(folder.path(), "a")).await;
         bench.until_placed("orders", [ErrorCode::None; 4]).await;
@@ -487,7 +484,7 @@ async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
     bench.set_config(4, "1", "cordoned.log.dirs", "").await;
     bench.stop().await;
 
-    // From the file, until a dynamic value says otherwise.
+    // The static value applies until a dynamic value overrides it.
     let cordoned = Folder::new("directories").unwrap();
     let options = options_with(cordoned.path(), &["a", "b"], "*");
     let bench = Bench::start_from(options).await;
@@ -508,7 +505,7 @@ async fn a_failed_directory_takes_away_only_what_is_in_it() {
     }
     bench.until_described("lost", &["b"]).await;
     let end = bench.end("lost").await;
-    // The disk is pulled out: the next segment cannot be made.
+    // Simulate a removed disk: creating the next segment fails.
     let (there, away) = (folder.path().join("b"), folder.path().join("b.away"));
     std::fs::rename(&there, &away).unwrap();
     let mut failed = ErrorCode::None;
@@ -523,7 +520,7 @@ async fn a_failed_directory_takes_away_only_what_is_in_it() {
     bench.until_produced("safe", ErrorCode::None).await;
     let to = path(folder.path(), "b");
     assert_eq!(bench.alter("safe", 0, &to).await, ErrorCode::KafkaStorageError);
-    // It has no leader: the controller knows of the failure.
+    // The partition has no leader once the controller learns of the failure.
     let leader = async {
         loop {
             let request = MetadataRequest {
@@ -548,7 +545,7 @@ async fn a_failed_directory_takes_away_only_what_is_in_it() {
     assert_eq!(bench.describe("new").await, ["a", "b!"]);
     bench.stop().await;
 
-    // At the next start it is still away; in its place lies a file.
+    // At the next startup the directory is still missing, with a file at its path.
     std::fs::write(&there, "no directory").unwrap();
     let bench = Bench::start(folder.path(), &["a", "b"]).await;
     assert_eq!(bench.describe("lost").await, ["b!"]);
@@ -560,7 +557,7 @@ async fn a_failed_directory_takes_away_only_what_is_in_it() {
     );
     bench.stop().await;
 
-    // And back again, with all that was acknowledged.
+    // Once the directory is restored, all acknowledged records are available.
     std::fs::remove_file(&there).unwrap();
     std::fs::rename(&away, &there).unwrap();
     let bench = Bench::start(folder.path(), &["a", "b"]).await;

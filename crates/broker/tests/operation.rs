@@ -1,11 +1,7 @@
-//! A node in this process, looked at and changed as an operator does: configs of every kind of
-//! resource, levels of loggers, dynamic configs that take effect, `/metrics` and its neighbours.
+//! Operator tasks on an in-process node: configs of every resource type, log levels, dynamic config changes, and
+//! `/metrics` and the other HTTP endpoints.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,7 +31,7 @@ const BROKER_LOGGER: i8 = 8;
 /// Name, operation and value of each change.
 type Changes<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
-/// Loggers of a process that logs nothing.
+/// Fake loggers that only store their levels.
 #[derive(Default)]
 struct Loggers(Mutex<BTreeMap<String, LogLevel>>);
 
@@ -116,7 +112,7 @@ impl Bench {
         };
         let response = self.client.send(&request).await.unwrap();
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
-        // A broker hears of a topic after the controller has answered.
+        // The broker learns of a topic only after the controller has responded.
         let known = async {
             while self.describe(TOPIC, topic, &["retention.ms"]).await == UNKNOWN {
                 tokio::task::yield_now().await;
@@ -125,7 +121,7 @@ impl Bench {
         tokio::time::timeout(PATIENCE, known).await.unwrap();
     }
 
-    /// Error, or `name=value source [synonyms] doc?` of each config asked for.
+    /// Returns the error, or one line per requested config: `name=value:source`, followed by its synonyms.
     async fn describe(&self, kind: i8, name: &str, keys: &[&str]) -> String {
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
@@ -154,7 +150,7 @@ impl Bench {
         configs.collect::<Vec<_>>().join("\n")
     }
 
-    /// Error and message of each resource.
+    /// Returns the error code and message of each resource.
     async fn alter(&self, changes: &[(i8, &str, Changes<'_>)]) -> String {
         let resources = changes.iter().map(|(kind, name, configs)| AlterConfigsResource {
             resource_type: *kind,
@@ -178,7 +174,7 @@ impl Bench {
         told.collect::<Vec<_>>().join(" | ")
     }
 
-    /// Asks until the answer is as expected: a change takes effect after it was committed.
+    /// Polls until the config is as expected, because a change takes effect only after it is committed.
     async fn until(&self, kind: i8, name: &str, key: &str, expected: &str) {
         let wait = async {
             while self.describe(kind, name, &[key]).await != expected {
@@ -214,13 +210,13 @@ impl Bench {
             .into(),
             ..Default::default()
         };
-        // Version 12 names topics.
+        // Version 12 identifies topics by name.
         let response = self.client.send_capped(&request, 12, PATIENCE).await.unwrap();
         let code = response.responses[0].partition_responses[0].error_code;
         ErrorCode::from_code(code).unwrap()
     }
 
-    /// How far an observer of the metadata log has come.
+    /// The log end offset of a metadata log observer.
     async fn observed(&self, id: i32) -> Option<i64> {
         let partitions = vec![describe_quorum_request::PartitionData::default()];
         let topic_name = Str::from("__cluster_metadata");
@@ -271,7 +267,7 @@ async fn configs_say_where_they_come_from_and_change() {
             "InvalidRequest Unexpected broker id, expected 1 or empty string, but received 2",
         ),
         (BROKER, "x", "InvalidRequest Broker id must be an integer, but it is: x"),
-        // ELR keeps min.insync.replicas at the level of the cluster (KIP-966).
+        // ELR sets min.insync.replicas at the cluster level (KIP-966).
         (BROKER, "", "min.insync.replicas=1:3 min.insync.replicas=1:3"),
         (BROKER_LOGGER, "", "InvalidRequest Broker id must not be empty"),
         (BROKER_LOGGER, "2", "InvalidRequest Unexpected broker id, expected 1, but received 2"),
@@ -282,7 +278,7 @@ async fn configs_say_where_they_come_from_and_change() {
     for (kind, name, expected) in cases {
         assert_eq!(bench.describe(kind, name, &[]).await, expected);
     }
-    // A default of all brokers reaches the topic, and one of this broker goes before it.
+    // A cluster-wide default applies to the topic, and a per-broker value overrides it.
     let told = bench.alter(&[(BROKER, "", &[("log.retention.ms", 0, Some("7000"))])]).await;
     assert_eq!(told, "None:-");
     let expected = "retention.ms=7000:3 log.retention.ms=7000:3 log.retention.ms=3600000:4 \
@@ -298,7 +294,7 @@ async fn configs_say_where_they_come_from_and_change() {
 
 #[tokio::test]
 async fn a_stop_does_not_wait_for_those_who_follow_the_metadata() {
-    // Nothing is written by an idle controller, so a fetch at the end of the log waits.
+    // The idle controller writes nothing, so a fetch at the log end waits.
     let bench = Bench::start_with(&[("metadata.max.idle.interval.ms", "0")]).await;
     let addresses = bench.node.addresses();
     let (_, controller) = addresses.iter().find(|(name, _)| name == "CONTROLLER").unwrap();
@@ -317,7 +313,7 @@ async fn a_stop_does_not_wait_for_those_who_follow_the_metadata() {
         .into(),
         ..Default::default()
     };
-    // Epoch and end of the log as the first answers tell them.
+    // Learn the epoch and the log end offset from the first responses.
     for _ in 0..2 {
         let answer = observer.send(&fetch(&asked, 0)).await.unwrap();
         let told = &answer.responses[0].partitions[0];
@@ -391,7 +387,7 @@ async fn levels_of_loggers_change_beside_what_is_stored() {
     let bench = Bench::start().await;
     bench.create("orders", &[]).await;
     assert_eq!(bench.describe(BROKER_LOGGER, "1", &[]).await, "ottla_log=INFO:6\nroot=INFO:6");
-    // One request for the logger, which stays here, and for the topic, which is passed on.
+    // One request changes both a logger, which is handled locally, and a topic, which is forwarded.
     let told = bench
         .alter(&[
             (BROKER_LOGGER, "1", &[("ottla_log", 0, Some("DEBUG"))]),
@@ -415,7 +411,7 @@ async fn dynamic_configs_take_effect_on_open_partitions() {
     let bench = Bench::start().await;
     bench.create("orders", &[]).await;
     assert_eq!(bench.produce("orders", 3).await, ErrorCode::None);
-    // By the broker's default, then by the topic's own config, which goes before it.
+    // First the broker default applies, then the topic config, which overrides it.
     bench.alter(&[(BROKER, "", &[("message.max.bytes", 0, Some("200"))])]).await;
     let refused = async {
         while bench.produce("orders", 3).await != ErrorCode::MessageTooLarge {
@@ -433,7 +429,7 @@ async fn dynamic_configs_take_effect_on_open_partitions() {
     bench.stop().await;
 }
 
-/// Syncs are put off while no client waits for one; a request for the end offset waits.
+/// Syncs are deferred while no client waits for one, so a request for the end offset must wait for the sync.
 #[tokio::test]
 async fn a_producer_that_was_answered_finds_its_records_counted() {
     let bench = Bench::start().await;

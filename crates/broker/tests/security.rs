@@ -1,11 +1,7 @@
-//! A node in this process with an authorizer: what clients without rights hear on each listener, and how ACLs, SCRAM
-//! credentials and delegation tokens are made, used and ended.
+//! An in-process node with an authorizer: the errors that unauthorized clients get on each listener, and the lifecycle
+//! of ACLs, SCRAM credentials and delegation tokens.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,13 +27,13 @@ use ottla_types::{ErrorCode, Uuid};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The node itself is `root` at its controller, and anonymous at its broker listener.
+/// The node authenticates as `root` on its controller listener, and is anonymous on its broker listener.
 const LOGINS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
     username=\"root\" password=\"r\" user_root=\"r\" user_ada=\"a\";";
 
 struct Bench {
     node: Node,
-    /// Port of the controller listener, where clients log in with PLAIN.
+    /// Port of the controller listener, where clients authenticate with PLAIN.
     controller: u16,
     _folder: Folder,
 }
@@ -74,12 +70,12 @@ impl Bench {
         Self { node, controller, _folder: folder }
     }
 
-    /// A connection of a user who may do everything.
+    /// A super user's connection.
     async fn root(&self) -> Connection {
         open(self.node.bootstrap_addresses()[0].port(), &[]).await.unwrap()
     }
 
-    /// A connection to the listener for clients, with SCRAM.
+    /// Connects to the client listener with SCRAM.
     async fn login(
         &self,
         user: &str,
@@ -94,7 +90,7 @@ impl Bench {
         open(port, &[("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", &jaas)]).await
     }
 
-    /// Gives `ada` a password.
+    /// Creates a SCRAM credential for `ada`.
     async fn add_ada(&self) {
         let port = self.node.bootstrap_addresses()[0].port();
         let options = ClientOptions::new(vec![HostPort::new("127.0.0.1".to_owned(), port)]);
@@ -129,7 +125,7 @@ fn named(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap()
 }
 
-/// Allows `ada` to do something with topics that begin like this.
+/// An ACL that allows `ada` an operation on topics with this prefix.
 fn allow(operation: i8, prefix: &str) -> AclCreation {
     AclCreation {
         resource_type: 2,
@@ -147,7 +143,7 @@ async fn create_acls(client: &Connection, creations: Vec<AclCreation>) -> Vec<Er
     response.results.iter().map(|result| named(result.error_code)).collect()
 }
 
-/// Creates topics; a topic whose configs may not be seen is marked.
+/// Creates topics, and returns each topic's name, error code and config error code.
 async fn create(client: &Connection, names: &[&str]) -> Vec<(String, ErrorCode, ErrorCode)> {
     let topics = names.iter().map(|name| CreatableTopic {
         name: Str::from(*name),
@@ -186,11 +182,11 @@ async fn acls_decide_what_a_client_may_change() {
     let cluster = AclCreation { resource_type: 4, ..allow(5, "other") };
     let asked = vec![cluster, allow(5, "a-"), allow(1, "a-")];
     assert_eq!(create_acls(&root, asked).await, [InvalidRequest, None, InvalidRequest]);
-    // The topic is hers, but not its configs.
+    // She may create the topic, but not describe its configs.
     let created = ("a-1".to_owned(), None, TopicAuthorizationFailed);
     assert_eq!(create(&ada, &["b-1", "a-1"]).await, [created, no_right("b-1")]);
 
-    // A topic that she may not see is the same to her as one that is not there.
+    // She cannot tell a topic that she may not describe from one that does not exist.
     create(&root, &["b-1"]).await;
     let name = |name: &str| DeleteTopicState { name: Some(Str::from(name)), ..Default::default() };
     let id = DeleteTopicState { name: Option::None, topic_id: Uuid::from_parts(7, 7) };
@@ -298,13 +294,13 @@ async fn a_token_stands_for_the_user_who_asked_for_it() {
     bench.node.shutdown(PATIENCE).await;
 }
 
-/// Sends a request and takes the error out of the answer.
+/// Sends a request and asserts that it fails with CLUSTER_AUTHORIZATION_FAILED.
 async fn refused<Q: Request>(client: &Connection, request: Q, code: impl Fn(Q::Response) -> i16) {
     let code = named(code(client.send(&request).await.unwrap()));
     assert_eq!(code, ErrorCode::ClusterAuthorizationFailed, "{}", Q::API);
 }
 
-/// The controller listener believes what brokers say, so a client must be refused whatever it sends there.
+/// The controller trusts requests from brokers, so it must deny every request from an unauthorized client.
 #[tokio::test]
 async fn a_controller_refuses_everything_to_a_client_without_rights() {
     let bench = Bench::start().await;

@@ -1,6 +1,6 @@
-//! The command line: options of all commands, and the arguments of `server`, `dev` and `storage`.
+//! The command line: global options, and the arguments of `server`, `dev` and `storage`.
 //!
-//! The arguments of the other commands are in the modules of `commands`.
+//! The arguments of the other commands are in the modules under `commands`.
 
 use std::path::PathBuf;
 
@@ -16,9 +16,9 @@ use crate::commands::{
 };
 use crate::exit::EXIT_CODES;
 
-/// An Apache-Kafka-compatible broker, and the tools for it.
+/// An Apache Kafka-compatible broker and its command-line tools.
 ///
-/// Without a command it runs the server: `ottla` is `ottla server`.
+/// Without a command, `ottla` runs `ottla server`.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, after_help = EXIT_CODES, propagate_version = true)]
 pub struct Cli {
@@ -33,7 +33,7 @@ pub struct Cli {
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM")]
     pub(crate) output: OutputFormat,
 
-    /// The same as --output json
+    /// Shorthand for --output json
     #[arg(long, global = true, conflicts_with = "output")]
     pub(crate) json: bool,
 
@@ -41,16 +41,16 @@ pub struct Cli {
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN")]
     pub(crate) color: Color,
 
-    /// Leaves out the header of tables
+    /// Omit table headers
     #[arg(long, global = true)]
     pub(crate) no_header: bool,
 
-    /// Prints only results, warnings and errors
+    /// Print only results, warnings and errors
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
 }
 
-/// How brokers are reached.
+/// Options for connecting to the brokers.
 #[derive(Clone, Debug, Args)]
 pub struct ConnectionArgs {
     /// Bootstrap brokers, as host:port[,host:port...]
@@ -65,31 +65,31 @@ pub struct ConnectionArgs {
     )]
     pub brokers: String,
 
-    /// File with settings of a client, as Kafka's tools take it: security.protocol, sasl.*, ssl.*
+    /// Client properties file, in the format of Kafka's tools: security.protocol, sasl.*, ssl.*
     #[arg(long, global = true, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
     pub command_config: Option<PathBuf>,
 
-    /// Whether the user gave `brokers`, by option or environment variable.
+    /// Whether the user set `brokers` explicitly, by option or environment variable.
     #[arg(skip)]
     pub(crate) brokers_given: bool,
 
-    /// Whether to leave out the messages about what the client waits for.
+    /// Whether to suppress messages about what the client is waiting for.
     #[arg(skip)]
     pub(crate) quiet: bool,
 
-    /// Time limit of an operation, in seconds
+    /// Timeout for each operation, in seconds
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
     pub timeout: u64,
 
-    /// Name of this client in the broker's logs and quotas
+    /// Client ID, used in broker logs and for quotas
     #[arg(long, global = true, default_value = "ottla", value_name = "NAME", hide = true)]
     pub client_id: String,
 }
 
-/// Form of results.
+/// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
     /// JSON
@@ -101,7 +101,7 @@ pub enum OutputFormat {
 /// When to use colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Color {
-    /// Colour on a terminal; honours NO_COLOR, CLICOLOR_FORCE and TERM
+    /// Use colour on a terminal; honours NO_COLOR, CLICOLOR_FORCE and TERM
     #[default]
     Auto,
     /// Always
@@ -110,94 +110,93 @@ pub enum Color {
     Never,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs a node: broker, controller or both
+    /// Run a node: broker, controller or both
     Server(ServerArgs),
-    /// Runs a throw-away node, or a cluster of them, for development
+    /// Run a throwaway node or cluster for development
     Dev(DevArgs),
-    /// Formats and inspects a node's directories, as kafka-storage does
+    /// Format and inspect a node's storage directories, like kafka-storage
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Topics: list, describe, create, alter, delete, trim
+    /// Manage topics: list, describe, create, alter, delete, trim
     #[command(subcommand)]
     Topic(TopicCommand),
-    /// Partitions: list, move to other brokers, elect leaders
+    /// Manage partitions: list, reassign, elect leaders
     #[command(subcommand)]
     Partition(PartitionCommand),
-    /// Sends records from stdin or a file, one a line
+    /// Produce records from stdin or a file, one per line
     Produce(ProduceArgs),
-    /// Prints records
+    /// Consume and print records
     Consume(ConsumeArgs),
-    /// Loads any Kafka cluster and checks what it kept: run, producer, consumer, e2e
+    /// Load-test any Kafka cluster and check for data loss: run, producer, consumer, e2e
     #[command(subcommand)]
     Load(LoadCommand),
-    /// Consumer groups: list, describe, history, reset-offsets, delete
+    /// Manage consumer groups: list, describe, history, reset-offsets, delete
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Transactions: list, describe, find open ones, abort, fence
+    /// Manage transactions: list, describe, find open transactions, abort, fence
     #[command(subcommand)]
     Txn(TxnCommand),
-    /// Configs of topics, brokers and groups, and the list of keys
+    /// Manage topic, broker and group configs, and look up config keys
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Brokers: list, describe, drain, unregister
+    /// Manage brokers: list, describe, drain, unregister
     #[command(subcommand)]
     Broker(BrokerCommand),
-    /// The cluster: health, brokers, features, upgrades, restarts, API versions, log directories
+    /// Manage the cluster: health, brokers, features, upgrades, restarts, API versions, log directories
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// The metadata quorum
+    /// Manage the KRaft metadata quorum
     #[command(subcommand)]
     Quorum(QuorumCommand),
-    /// Reads, checks and repairs the files of partitions, without a broker
+    /// Inspect, verify and repair partition log files offline
     #[command(subcommand)]
     Log(LogCommand),
-    /// Reads the metadata log and its snapshots, without a broker
+    /// Inspect the metadata log and its snapshots offline
     #[command(subcommand)]
     Metadata(MetadataCommand),
-    /// Clients that are connected to a node: list, show
+    /// Inspect the clients connected to a node: list, show
     #[command(subcommand)]
     Client(ClientCommand),
-    /// Client quotas and their use: list, alter, top
+    /// Manage client quotas and show their usage: list, alter, top
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Certificates, users and settings for a protected cluster: init, renew
+    /// Generate certificates, users and configs for a secure cluster: init, renew
     #[command(subcommand)]
     Security(SecurityCommand),
-    /// Users who log in with a password: list, add, password, delete
+    /// Manage SCRAM users: list, add, password, delete
     #[command(subcommand)]
     User(UserCommand),
-    /// ACLs, which say who may do what: list, grant, revoke, explain
+    /// Manage ACLs: list, grant, revoke, explain
     #[command(subcommand)]
     Acl(AclCommand),
-    /// The busiest topics, partitions and clients of a node
+    /// Show a node's busiest topics, partitions and clients
     Top(TopArgs),
-    /// Metrics of a node: list, get, watch
+    /// Show a node's metrics: list, get, watch
     #[command(subcommand)]
     Metrics(MetricsCommand),
-    /// Metrics of a node as Kafka's MBeans: read, search, list
+    /// Show a node's metrics as Kafka MBeans: read, search, list
     #[command(subcommand)]
     Jmx(JmxCommand),
-    /// Checks whether clients can use the cluster from here, and says what to do if not
+    /// Check whether clients can use the cluster from this machine, and suggest fixes
     ///
-    /// It checks the bootstrap address, the addresses that brokers advertise, partitions, internal
-    /// topics, the metadata quorum, clocks, disks and, on the broker's machine, the limit on open
-    /// files; with --config also a node of this machine: configuration, directories, certificates,
-    /// ports. It changes nothing. It compares this machine's clock with that of the quorum's leader, and does
-    /// not check whether NTP runs.
+    /// Checks the bootstrap address, advertised listeners, partitions, internal topics, the metadata quorum, clocks,
+    /// disks and, on the broker's machine, the open file limit. With --config, also checks a local node's
+    /// configuration, directories, certificates and ports. Makes no changes. The clock check compares this machine with
+    /// the quorum leader; it does not check whether NTP is running.
     Doctor(DoctorArgs),
-    /// Dashboards for Grafana, alerting rules for Prometheus, manual pages
+    /// Generate Grafana dashboards, Prometheus alerting rules and man pages
     #[command(subcommand)]
     Generate(GenerateCommand),
-    /// Makes links with the names of Kafka's tools, such as kafka-topics.sh
+    /// Create links named after Kafka's tools, such as kafka-topics.sh
     LinkTools(LinkArgs),
-    /// Prints the version
+    /// Print the version
     Version,
-    /// Prints a completion script for a shell
+    /// Print a shell completion script
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
@@ -206,65 +205,65 @@ pub(crate) enum Command {
 /// Arguments of `ottla server`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
-    /// Kafka's server.properties; without it, a broker and controller on loopback with its data in ./data
+    /// Path to server.properties; if omitted, run a combined broker and controller on loopback with data in ./data
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
 
-    /// Sets a key, overriding the file and the environment; may be given several times
+    /// Set a config, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 
-    /// Rules of the Prometheus JMX exporter that name the metrics, as `ottla.metrics.rules` does
+    /// Prometheus JMX exporter rules for naming metrics; same as `ottla.metrics.rules`
     #[arg(long, value_name = "FILE")]
     pub metrics_rules: Option<String>,
 
-    /// Refuses to start on an unknown key
+    /// Refuse to start if a config key is unknown
     #[arg(long)]
     pub strict: bool,
 
-    /// Format of the log
+    /// Log format
     #[arg(long, value_enum, default_value_t, value_name = "FORM", env = "OTTLA_LOG_FORMAT")]
     pub log_format: LogFormat,
 
-    /// Process that started this one; the node is killed when it ends
+    /// Parent process; the node is killed when the parent exits
     #[arg(long, value_name = "PID", hide = true)]
     pub parent: Option<u32>,
 }
 
-/// Form of a node's log.
+/// Format of a node's log output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// Lines for people
+    /// Human-readable lines
     #[default]
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
 /// Arguments of `ottla dev`.
 #[derive(Clone, Debug, Args)]
 pub struct DevArgs {
-    /// Number of brokers; each runs in its own process if there are several
+    /// Number of brokers; with more than one, each runs in its own process
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     pub nodes: u32,
 
-    /// Number of separate controllers; with 0, each broker is a controller as well
+    /// Number of dedicated controllers; with 0, each broker is also a controller
     #[arg(long, default_value_t = 0, value_name = "N", hide_default_value = true, value_parser = clap::value_parser!(u32).range(0..=9))]
     pub controllers: u32,
 
-    /// Port of the first broker, the next ones use the ports after it; any free port by default
+    /// Port of the first broker, incremented for each further broker; defaults to any free port
     #[arg(long, default_value_t = 0, value_name = "PORT", hide_default_value = true)]
     pub port: u16,
 
-    /// Data directory, kept at the end; by default a temporary one that is removed
+    /// Data directory, kept on exit; defaults to a temporary directory that is deleted on exit
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 
-    /// Format of the message that the node is ready
+    /// Format of the ready message
     #[arg(long, value_enum, default_value_t, value_name = "FORM")]
     pub format: DevFormat,
 
-    /// Sets a key of the configuration; may be given several times
+    /// Set a config (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 }
@@ -276,10 +275,10 @@ impl DevArgs {
     }
 }
 
-/// Format of the message of `ottla dev` that the node is ready.
+/// Format of the message that `ottla dev` prints when the node is ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DevFormat {
-    /// A few lines for people
+    /// Human-readable summary
     #[default]
     Text,
     /// One line of JSON with the bootstrap address
@@ -289,55 +288,54 @@ pub enum DevFormat {
 /// Commands of `ottla storage`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum StorageCommand {
-    /// Formats a node's directories for a cluster
+    /// Format a node's storage directories for a cluster
     Format(StorageFormatArgs),
-    /// Shows how a node's directories are formatted
+    /// Show how a node's storage directories are formatted
     Info(StorageInfoArgs),
-    /// Prints a new random id for a cluster or directory
+    /// Print a new random cluster or directory ID
     RandomUuid,
-    /// Shows the features that belong to a release
+    /// Show the feature levels of a release
     VersionMapping {
-        /// Release or metadata version, such as 4.3 or 4.3-IV0; the newest by default
+        /// Release or metadata version, such as 4.3 or 4.3-IV0; defaults to the latest
         #[arg(short, long, value_name = "VERSION")]
         release_version: Option<String>,
     },
-    /// Shows which levels of other features a feature's level requires
+    /// Show the dependencies of a feature level
     FeatureDependencies {
-        /// The feature and its level; may be given several times
+        /// Feature and level to look up (repeatable)
         #[arg(short, long = "feature", value_name = "NAME=LEVEL", required = true)]
         features: Vec<String>,
     },
 }
 
-/// Arguments of `ottla storage format`; those of Kafka's tool.
+/// Arguments of `ottla storage format`, the same as those of `kafka-storage format`.
 #[derive(Clone, Debug, Args)]
 pub struct StorageFormatArgs {
     #[command(flatten)]
     #[allow(missing_docs, reason = "flattened")]
     pub config: StorageInfoArgs,
 
-    /// Id of the cluster; `ottla storage random-uuid` prints a new one
+    /// Cluster ID; generate one with `ottla storage random-uuid`
     #[arg(short = 't', long, value_name = "ID")]
     pub cluster_id: String,
 
-    /// Skips directories that are formatted already
+    /// Skip directories that are already formatted
     #[arg(short = 'g', long)]
     pub ignore_formatted: bool,
 
-    /// Release whose feature levels the cluster starts with
+    /// Release that determines the initial feature levels
     #[arg(short, long, value_name = "VERSION")]
     pub release_version: Option<String>,
 
-    /// Initial level of a feature; may be given several times
+    /// Initial level of a feature (repeatable)
     #[arg(short, long = "feature", value_name = "NAME=LEVEL")]
     pub features: Vec<String>,
 
-    /// User who can log in from the first start, as SCRAM-SHA-512=[name=ada,password=...], or @FILE with one a line; may be
-    /// given several times
+    /// Initial SCRAM credential, as SCRAM-SHA-512=[name=ada,password=...], or @FILE with one per line (repeatable)
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     pub add_scram: Vec<String>,
 
-    /// Makes this controller the only voter of a dynamic quorum
+    /// Make this controller the only voter of a dynamic quorum
     #[arg(short, long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     pub standalone: bool,
 
@@ -345,19 +343,19 @@ pub struct StorageFormatArgs {
     #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers")]
     pub initial_controllers: Option<String>,
 
-    /// Formats without initial voters; the controllers that are formatted elsewhere define them
+    /// Format without initial voters, which are then defined by the other controllers
     #[arg(short = 'N', long)]
     pub no_initial_controllers: bool,
 }
 
-/// Which configuration a storage command is about.
+/// The node configuration that a storage command operates on.
 #[derive(Clone, Debug, Args)]
 pub struct StorageInfoArgs {
     /// The node's server.properties
     #[arg(short = 'c', long = "config", value_name = "FILE")]
     pub config: PathBuf,
 
-    /// Sets a key, overriding the file; may be given several times
+    /// Set a config, overriding the file (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 }
@@ -366,7 +364,7 @@ impl StorageFormatArgs {
     /// The requested feature levels, by name.
     ///
     /// # Errors
-    /// When one of them is not `name=level`.
+    /// Fails if an argument is not of the form `name=level`.
     pub fn feature_levels(&self) -> Result<Vec<(String, i16)>, crate::Failure> {
         self.features.iter().map(|text| feature_level(text)).collect()
     }
@@ -378,12 +376,12 @@ pub(crate) fn feature_level(text: &str) -> Result<(String, i16), crate::Failure>
     });
     parsed.ok_or_else(|| {
         crate::Failure::usage(format!(
-            "{text:?} is not NAME=LEVEL, for example metadata.version=30"
+            "invalid feature {text:?}: expected NAME=LEVEL, for example metadata.version=30"
         ))
     })
 }
 
-/// `key=value`, as configs are given.
+/// Parses a `key=value` config argument.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {

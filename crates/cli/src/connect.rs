@@ -1,4 +1,4 @@
-//! Creates a client from connection arguments, and reports on stderr what it waits for.
+//! Creates a client from the connection arguments, and reports its waits on stderr.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use ottla_console::{METADATA_MAX_AGE, report_waits, start_patience};
 use crate::args::ConnectionArgs;
 use crate::exit::Failure;
 
-/// A client for the brokers that the arguments name.
+/// Creates a client for the brokers in `args`.
 pub(crate) fn client(args: &ConnectionArgs) -> Result<Client, Failure> {
     let client = Client::new(options(args)?);
     if !args.quiet {
@@ -21,7 +21,7 @@ pub(crate) fn client(args: &ConnectionArgs) -> Result<Client, Failure> {
 
 pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     let bootstrap = HostPort::parse_list(&args.brokers).map_err(|error| {
-        Failure::usage(error.to_string()).with_hint("Brokers come from -b or OTTLA_BROKERS.")
+        Failure::usage(error.to_string()).with_hint("Set the brokers with -b or OTTLA_BROKERS.")
     })?;
     let timeout = Duration::from_secs(args.timeout.max(1));
     let mut options = ClientOptions::new(bootstrap);
@@ -37,11 +37,11 @@ pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     Ok(options)
 }
 
-/// Encryption and login from a file with settings of a client.
+/// Reads the TLS and SASL settings from a client properties file.
 fn security(path: &Path) -> Result<Security, Failure> {
     let wrong = |error: &dyn std::error::Error| {
         Failure::usage(format!("{}: {error}", path.display()))
-            .with_hint("The file comes from --command-config or OTTLA_CLIENT_CONFIG.")
+            .with_hint("This file was specified by --command-config or OTTLA_CLIENT_CONFIG.")
     };
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
     let entries = ottla_config::properties::read(&bytes).map_err(|error| wrong(&error))?;
@@ -56,5 +56,5 @@ pub(crate) fn admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
     Ok(Admin::new(client(args)?))
 }
 
-/// Time limit of connecting; a broker that takes longer is down or has another address.
+/// Upper bound on the connect timeout; a broker that takes longer is down, or the address is wrong.
 const CONNECT_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Exit codes, and failures with advice.
+//! Exit codes, and failures with hints.
 
 use std::fmt;
 
@@ -9,51 +9,50 @@ use ottla_types::ErrorCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Done.
+    /// Success.
     Ok = 0,
-    /// The broker refused, or the operation failed.
+    /// The broker rejected the request, or the operation failed.
     Failed = 1,
     /// The command line is invalid.
     Usage = 2,
-    /// Some of several things failed.
+    /// The operation failed for only some of the resources.
     Partly = 3,
-    /// No broker could be reached, or none answered in time.
+    /// No broker was reachable, or none responded in time.
     Connection = 4,
-    /// Not authenticated or not allowed.
+    /// Authentication or authorization failed.
     Denied = 5,
     /// A named topic, group or other resource does not exist.
     NotFound = 6,
-    /// It exists already, or the current state does not allow the operation.
+    /// The resource already exists, or its current state does not allow the operation.
     Conflict = 7,
-    /// A check found something unhealthy.
+    /// A check found a problem.
     Unhealthy = 10,
-    /// A threshold of a load is crossed. This and the next five are k6's.
+    /// A load test crossed a threshold. This code and the next five match k6's.
     Thresholds = 99,
-    /// A load was not ready in time.
+    /// A load test's setup timed out.
     SetupTimeout = 100,
-    /// Its topics were not deleted in time.
+    /// A load test's teardown (deleting its topics) timed out.
     TeardownTimeout = 101,
-    /// Its file is wrong.
+    /// A load test's scenario file is invalid.
     InvalidLoad = 104,
-    /// It was interrupted.
+    /// A load test was interrupted.
     LoadInterrupted = 105,
-    /// Its setup, a fault or an output has failed.
+    /// A load test's setup, fault injection or output failed.
     LoadFailed = 107,
-    /// Interrupted by Ctrl-C, or told to end (SIGTERM).
+    /// Interrupted by Ctrl-C or SIGTERM.
     Interrupted = 130,
 }
 
 impl Exit {
-    /// The number.
+    /// The numeric exit code.
     pub const fn code(self) -> u8 {
         self as u8
     }
 }
 
 /// The list of exit codes in the help text.
-pub(crate) const EXIT_CODES: &str = "\
-Exit codes: 0 done, 1 refused or failed, 2 usage, 3 partly failed, 4 no connection or no answer in \
-time, 5 not allowed, 6 not found, 7 exists already or in the way, 10 unhealthy, 130 interrupted.";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 partial failure, 4 connection failure or \
+     timeout, 5 access denied, 6 not found, 7 already exists or conflict, 10 unhealthy, 130 interrupted.";
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -62,12 +61,12 @@ pub struct Failure {
     pub exit: Exit,
     /// The error message, without a full stop.
     pub message: String,
-    /// What to do about it, as sentences.
+    /// A suggested fix, in full sentences.
     pub hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure without advice.
+    /// A failure without a hint.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hint: None }
     }
@@ -77,7 +76,7 @@ impl Failure {
         Self::new(Exit::Usage, message)
     }
 
-    /// Adds advice.
+    /// Sets the hint.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -117,7 +116,7 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// The message of an error and of its causes, except for those that it contains already.
+/// Formats an error followed by its causes, skipping any cause that the message already contains.
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |message, cause| {

@@ -1,8 +1,8 @@
-//! Formats of `ottla consume`: percent verbs as kcat's and rpk's, parsed once.
+//! Format strings for `ottla consume`, with percent specifiers as in kcat and rpk. A format is parsed once.
 //!
-//! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` or `%s` value, `%h` headers, `%T`
-//! timestamp in milliseconds, `%K` and `%V` lengths of key and value in bytes (-1 for none),
-//! `%%` a percent sign; `\n`, `\r`, `\t`, `\\` and `\xHH` as in C.
+//! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` or `%s` value, `%h` headers, `%T` timestamp in milliseconds,
+//! `%K` and `%V` key and value length in bytes (-1 for null), `%%` a percent sign; `\n`, `\r`, `\t`, `\\` and `\xHH` as
+//! in C.
 
 use ottla_client::ConsumedRecord;
 
@@ -27,7 +27,7 @@ enum Piece {
 }
 
 impl Format {
-    /// Reads a format; the failure names what is unknown in it.
+    /// Parses a format string; the failure names the invalid specifier or escape.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let mut pieces = Vec::new();
         let mut literal = Vec::new();
@@ -88,8 +88,9 @@ fn verb(letter: Option<char>) -> Result<Piece, Failure> {
         Some('%') => Piece::Literal(b"%".to_vec()),
         other => {
             let verb = other.map(String::from).unwrap_or_default();
-            return Err(Failure::usage(format!("the format has an unknown verb %{verb}"))
-                .with_hint("Verbs: %t %p %o %k %v %h %T %K %V %%, and \\n \\t \\xHH."));
+            return Err(Failure::usage(format!("unknown format specifier %{verb}")).with_hint(
+                "Valid specifiers: %t %p %o %k %v %h %T %K %V %%; escapes: \\n \\t \\xHH.",
+            ));
         }
     })
 }
@@ -104,11 +105,11 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, Failure> {
         Some('x') => {
             let digits: String = chars.by_ref().take(2).collect();
             u8::from_str_radix(&digits, 16)
-                .map_err(|_| Failure::usage(format!("\\x{digits} in the format is no byte")))
+                .map_err(|_| Failure::usage(format!("invalid hex escape \\x{digits} in format")))
         }
         other => {
             let letter = other.map(String::from).unwrap_or_default();
-            Err(Failure::usage(format!("the format has an unknown escape \\{letter}")))
+            Err(Failure::usage(format!("unknown escape \\{letter} in format")))
         }
     }
 }
@@ -167,9 +168,9 @@ mod tests {
     #[test]
     fn what_is_unknown_is_named() {
         let message = |format| Format::parse(format).unwrap_err().message;
-        assert_eq!(message("%z"), "the format has an unknown verb %z");
-        assert_eq!(message("%"), "the format has an unknown verb %");
-        assert_eq!(message("\\q"), "the format has an unknown escape \\q");
-        assert_eq!(message("\\xg0"), "\\xg0 in the format is no byte");
+        assert_eq!(message("%z"), "unknown format specifier %z");
+        assert_eq!(message("%"), "unknown format specifier %");
+        assert_eq!(message("\\q"), "unknown escape \\q in format");
+        assert_eq!(message("\\xg0"), "invalid hex escape \\xg0 in format");
     }
 }

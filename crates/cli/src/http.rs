@@ -1,6 +1,6 @@
-//! Requests to a node's `ottla.http.listener`, with the login and over TLS if it wants them.
+//! Requests to a node's `ottla.http.listener`, with authentication and TLS if required.
 //!
-//! Passwords come from files, so that no list of processes shows them.
+//! Secrets are read from files so that they do not appear in the process list.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -22,22 +22,22 @@ use tokio::net::TcpStream;
 
 use crate::exit::{Exit, Failure, with_causes};
 
-/// Address of a node's HTTP listener, and how to log in there.
+/// The address of a node's HTTP listener and the credentials for it.
 #[derive(Debug, Args)]
 pub(crate) struct HttpArgs {
-    /// `ottla.http.listener` of the node; https:// before it for one with a certificate
+    /// The node's `ottla.http.listener`; prefix with https:// if it uses TLS
     #[arg(long, value_name = "HOST:PORT", env = "OTTLA_HTTP", default_value = "127.0.0.1:9404")]
     http: String,
-    /// File with the node's `ottla.http.token`
+    /// File containing the node's `ottla.http.token`
     #[arg(long, value_name = "FILE", env = "OTTLA_HTTP_TOKEN_FILE")]
     http_token_file: Option<PathBuf>,
-    /// File with the node's `ottla.http.password`
+    /// File containing the node's `ottla.http.password`
     #[arg(long, value_name = "FILE", env = "OTTLA_HTTP_PASSWORD_FILE")]
     http_password_file: Option<PathBuf>,
-    /// The node's `ottla.http.user`, who has that password
+    /// The node's `ottla.http.user`, for password authentication
     #[arg(long, value_name = "USER", env = "OTTLA_HTTP_USER", default_value = "ottla")]
     http_user: String,
-    /// PEM file with the authority of the node's certificate; without it those that this system trusts
+    /// PEM file with the CA of the node's certificate; defaults to the system trust store
     #[arg(long, value_name = "FILE", env = "OTTLA_HTTP_CA")]
     http_ca: Option<PathBuf>,
 }
@@ -45,11 +45,11 @@ pub(crate) struct HttpArgs {
 const LIMIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a request goes.
+/// The resolved destination of a request.
 struct Target {
     address: HostPort,
     tls: Option<ClientTls>,
-    /// The header `Authorization`.
+    /// Value of the `Authorization` header.
     login: Option<String>,
 }
 
@@ -58,23 +58,24 @@ impl HttpArgs {
     pub(crate) async fn ask(&self, path: &str, post: Option<String>) -> Result<Bytes, Failure> {
         let target = self.target()?;
         let scheme = if target.tls.is_some() { "https" } else { "http" };
-        let what = format!("cannot read {scheme}://{}{path}", target.address);
+        let what = format!("failed to fetch {scheme}://{}{path}", target.address);
         let answered = tokio::time::timeout(LIMIT, target.ask(path, post)).await;
         let (status, body) = match answered {
             Ok(Ok(answer)) => answer,
             Ok(Err(said)) => return Err(unreached(format!("{what}: {said}"))),
-            Err(_) => return Err(unreached(format!("{what}: no answer"))),
+            Err(_) => return Err(unreached(format!("{what}: timed out"))),
         };
         match status {
             _ if status.is_success() => Ok(body),
             StatusCode::UNAUTHORIZED => {
                 let said = if target.login.is_some() {
-                    "the node refuses this login"
+                    "authentication failed"
                 } else {
-                    "the node wants a login"
+                    "authentication required"
                 };
                 let hint = "Set --http-token-file (OTTLA_HTTP_TOKEN_FILE) or --http-password-file \
-                            (OTTLA_HTTP_PASSWORD_FILE) to a file with its ottla.http.token or ottla.http.password.";
+                     (OTTLA_HTTP_PASSWORD_FILE) to a file containing the node's ottla.http.token or \
+                     ottla.http.password.";
                 Err(Failure::new(Exit::Denied, format!("{what}: {said}")).with_hint(hint))
             }
             _ => Err(unreached(format!("{what}: {status}"))),
@@ -82,7 +83,7 @@ impl HttpArgs {
     }
 
     fn target(&self) -> Result<Target, Failure> {
-        // A slash at the end is allowed, as in addresses copied from a browser.
+        // Allow a trailing slash, as in URLs copied from a browser.
         let address = self.http.trim().trim_end_matches('/');
         let (encrypted, address) = match address.split_once("://") {
             Some(("https", address)) => (true, address),
@@ -114,7 +115,7 @@ impl HttpArgs {
     }
 }
 
-/// What a file has, without the end of its line.
+/// Reads a secret from a file, trimming surrounding whitespace.
 fn secret(file: &Path, option: &str) -> Result<String, Failure> {
     let text = std::fs::read_to_string(file)
         .map_err(|error| Failure::usage(format!("{option} {}: {error}", file.display())))?;
@@ -122,8 +123,8 @@ fn secret(file: &Path, option: &str) -> Result<String, Failure> {
 }
 
 fn unreached(message: String) -> Failure {
-    let hint = "Set --http to the node's ottla.http.listener; the node logs it when it starts. If it has a certificate, put \
-                https:// before it; --http-ca (OTTLA_HTTP_CA) names the authority.";
+    let hint = "Set --http to the node's ottla.http.listener, which the node logs at startup. If it uses TLS, prefix \
+         the address with https:// and specify the CA with --http-ca (OTTLA_HTTP_CA).";
     Failure::new(Exit::Connection, message).with_hint(hint)
 }
 
@@ -144,7 +145,7 @@ impl Target {
         exchange(stream.map_err(|error| error.to_string())?, request).await
     }
 
-    /// The node may be starting, so connecting is repeated for a while.
+    /// Connects, retrying for a while because the node may still be starting.
     async fn connect(&self) -> Result<TcpStream, String> {
         let begun = Instant::now();
         let HostPort { host, port } = &self.address;
@@ -158,7 +159,7 @@ impl Target {
     }
 }
 
-/// One request and its answer.
+/// Sends one request and reads the response.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,

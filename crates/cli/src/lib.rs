@@ -1,21 +1,21 @@
-//! The commands of ottla, on top of its client.
+//! The `ottla` commands, built on the client crate.
 //!
-//! [`Cli`] is the command line, [`run`] carries a command out and yields its exit code. Commands
-//! that are a node or write a node's files (`server`, `dev`, `storage format` and `storage info`)
-//! are parsed here and carried out by the binary, which has the broker: see [`Cli::local`].
+//! [`Cli`] is the parsed command line; [`run`] executes a command and returns its exit code. Commands that run a node
+//! or access its storage (`server`, `dev`, `storage format` and `storage info`) are parsed here but executed by the
+//! binary, which links the broker: see [`Cli::local`].
 //!
-//! Conventions: results on stdout as text, JSON or YAML, everything else on stderr; colour and
-//! progress only on a terminal; destructive commands ask on a terminal and need `--yes` without
-//! one; exit codes are those of [`Exit`].
+//! Conventions: results go to stdout as text, JSON or YAML, and everything else to stderr; colour and progress bars
+//! appear only on a terminal; destructive commands prompt on a terminal and require `--yes` otherwise; exit codes are
+//! defined by [`Exit`].
 //!
-//! Boundaries: the crate uses only what a broker offers to every client, except for reading a node's files. Of these
-//! it writes only those of partitions, for `ottla log`.
+//! Boundaries: apart from reading a node's files, the crate uses only the APIs that a broker offers to every client.
+//! The only node files that it writes are partition files, for `ottla log`.
 
 #![doc = include_str!("../README.md")]
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "printing is what commands are for; where it happens is in `terminal`"
+    reason = "commands print by design, through `terminal`"
 )]
 
 mod args;

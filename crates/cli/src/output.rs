@@ -1,4 +1,4 @@
-//! Results: one value, printed as text, JSON or YAML.
+//! Command results: one value, rendered as text, JSON or YAML.
 //!
 //! JSON and YAML are the serialised value, so its field names are a public interface: fields may be added, but not
 //! removed or renamed.
@@ -9,15 +9,15 @@ use crate::args::OutputFormat;
 use crate::exit::{Exit, Failure};
 use crate::table::Table;
 
-/// A result that can be shown to people and to programs.
+/// A result with both a human-readable and a machine-readable form.
 pub trait Render: Serialize {
-    /// Writes it for people.
+    /// Writes the human-readable form.
     fn text(&self, text: &mut Text);
 }
 
-/// A row of a table. A list of rows is a result, which is one table for people.
+/// A table row. A `Vec` of rows implements [`Render`] as a single table.
 pub trait TableRow: Serialize {
-    /// Names of the columns.
+    /// The column names.
     const HEADER: &'static [&'static str];
 
     /// The text of each column.
@@ -32,7 +32,7 @@ impl<R: TableRow> Render for Vec<R> {
     }
 }
 
-/// Text under construction.
+/// A builder for text output.
 #[derive(Debug, Default)]
 pub struct Text {
     out: String,
@@ -40,7 +40,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// What has been written.
+    /// Returns the accumulated text.
     pub fn into_string(self) -> String {
         self.out
     }
@@ -51,7 +51,7 @@ impl Text {
         self.out.push('\n');
     }
 
-    /// Adds a label and its value, aligned with others of the same width.
+    /// Adds a label and its value, padding the label to a fixed width.
     pub fn field(&mut self, label: &str, value: impl AsRef<str>) {
         self.line(format!("{label:<16}{}", value.as_ref()));
     }
@@ -69,7 +69,7 @@ impl Text {
     }
 }
 
-/// The whole result as it is printed.
+/// Renders a result in the given output format.
 pub(crate) fn render(
     value: &impl Render,
     format: OutputFormat,
@@ -90,7 +90,7 @@ pub(crate) fn render(
     }
 }
 
-/// Numbers of a list as text: `1,2,3`, or `-`.
+/// Formats a list as `1,2,3`, or `-` if it is empty.
 pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     if items.is_empty() {
         return "-".to_owned();
@@ -98,12 +98,12 @@ pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// An optional value; `-` if it is missing.
+/// Formats an optional value, or `-` if it is `None`.
 pub(crate) fn maybe<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// A readable number of bytes: `17 B`, `3.2 KiB`, `1.0 GiB`.
+/// Formats a byte count for humans: `17 B`, `3.2 KiB`, `1.0 GiB`.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if count < 1024 {
@@ -121,7 +121,7 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, unit.unwrap_or(&""))
 }
 
-/// A text as a shell takes it for one word.
+/// Quotes `text`, if necessary, so that a shell treats it as one word.
 pub(crate) fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:@%+=,/".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! From arguments to an exit code.
+//! Parses the arguments, dispatches the command, and returns its exit code.
 
 use std::ffi::OsString;
 use std::io;
@@ -14,12 +14,12 @@ use crate::commands;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
-/// Commands that need the broker's code, which only the binary has.
+/// Commands that need the broker, which only the binary links.
 #[derive(Clone, Debug)]
 pub enum Local {
     /// Run a node.
     Server(ServerArgs),
-    /// Run a throw-away node.
+    /// Run a throwaway node or cluster.
     Dev(DevArgs),
     /// Format a node's directories.
     StorageFormat(StorageFormatArgs),
@@ -28,11 +28,11 @@ pub enum Local {
 }
 
 impl Cli {
-    /// Reads a command line, program name first. Without a command it is that of `server`:
-    /// `ottla a.properties --override k=v` is `ottla server a.properties --override k=v`.
+    /// Parses a command line, program name first. The default command is `server`: `ottla a.properties --override k=v`
+    /// means `ottla server a.properties --override k=v`.
     ///
     /// # Errors
-    /// What clap says about it; `exit` on the error prints it and ends with its code.
+    /// Returns clap's error; calling `exit` on it prints the message and exits with its code.
     pub fn from_arguments<I, T>(arguments: I) -> Result<Self, clap::Error>
     where
         I: IntoIterator<Item = T>,
@@ -58,7 +58,7 @@ impl Cli {
         Ok(cli)
     }
 
-    /// The command, if it is one for the binary and not for [`run`].
+    /// Returns the command if the binary must execute it, rather than [`run`].
     pub fn local(&self) -> Option<Local> {
         match &self.command {
             None => Some(Local::Server(ServerArgs::default())),
@@ -74,7 +74,7 @@ impl Cli {
         }
     }
 
-    /// The terminal with the settings of the arguments.
+    /// The terminal, configured from the global options.
     pub fn terminal(&self) -> Terminal {
         let output = if self.json { OutputFormat::Json } else { self.output };
         Terminal::new(output, self.color, self.no_header, self.quiet)
@@ -141,7 +141,7 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         }
     };
     match done {
-        // The reader of the output has closed the pipe, such as `| head`.
+        // The reader closed the pipe, as `| head` does.
         Err(failure) if failure.exit == Exit::Ok => Ok(Exit::Ok),
         done => done,
     }

@@ -11,10 +11,10 @@ use ottla_metrics::MetricsRules;
 
 use crate::exit::{Exit, Failure, with_causes};
 
-/// Loads the configuration of a node.
+/// Loads a node's configuration.
 ///
 /// # Errors
-/// The file cannot be read, or the configuration is invalid.
+/// Fails if the file cannot be read or the configuration is invalid.
 pub fn read_settings(
     file: Option<&Path>,
     overrides: &[String],
@@ -25,7 +25,7 @@ pub fn read_settings(
     })
 }
 
-/// Validates a configuration, for the start of a node and for `ottla config check`.
+/// Validates a configuration, both at node startup and for `ottla config check`.
 pub(crate) fn judge(input: &Input) -> Result<Loaded, Rejected> {
     let mut loaded = load(input, &SystemLookup)?;
     let config = &loaded.config;
@@ -52,19 +52,19 @@ pub(crate) fn judge(input: &Input) -> Result<Loaded, Rejected> {
     }
 }
 
-/// Advice for an invalid configuration.
+/// The hint for an invalid configuration.
 pub(crate) fn advice(rejected: &Rejected) -> &'static str {
     let missing = |problem: &Problem| matches!(problem.error, ConfigError::Missing { .. });
     if rejected.problems.iter().any(missing) {
-        "A node that is broker and controller needs process.roles=broker,controller, node.id, \
-         controller.listener.names, listeners, controller.quorum.voters and log.dirs; without a \
-         file `ottla server` has all of them. `ottla config explain KEY` says what a key is for."
+        "A combined broker and controller needs process.roles=broker,controller, node.id, \
+         controller.listener.names, listeners, controller.quorum.voters and log.dirs; without a file, `ottla \
+         server` provides defaults for all of them. Run `ottla config explain KEY` for details on a key."
     } else {
-        "`ottla config explain KEY` says what a key is for and what it takes."
+        "Run `ottla config explain KEY` to see a key's meaning and valid values."
     }
 }
 
-/// Collects the sources of the configuration.
+/// Collects the configuration sources.
 pub(crate) fn input(
     file: Option<&Path>,
     overrides: &[String],
@@ -74,10 +74,10 @@ pub(crate) fn input(
         None => None,
         Some(path) => {
             let unreadable = |error| {
-                let text = format!("{} cannot be read: {error}", path.display());
+                let text = format!("failed to read {}: {error}", path.display());
                 Failure::new(Exit::NotFound, text).with_hint(
-                    "Name the server.properties of a node. Without a file `ottla server` runs a \
-                     node on loopback with its data in ./data.",
+                    "Specify a node's server.properties. Without a file, `ottla server` runs a node on loopback \
+                     with its data in ./data.",
                 )
             };
             let bytes = std::fs::read(path).map_err(unreadable)?;

@@ -5,14 +5,14 @@ use ottla_types::ErrorCode;
 
 use crate::exit::Failure;
 
-/// Adds the nearest existing topic to a failure about a topic that does not exist.
+/// Suggests the most similar existing topic in a failure about an unknown topic.
 pub(crate) async fn with_topic(client: &Client, wrong: &str, failure: Failure) -> Failure {
     let Ok(metadata) = client.metadata(None, false).await else { return failure };
     let names = metadata.topics.iter().map(|topic| topic.name.as_str());
     with_name(wrong, names, failure)
 }
 
-/// Adds the nearest of `names` to a failure.
+/// Suggests the most similar of `names` in the failure's hint.
 pub(crate) fn with_name<'a>(
     wrong: &str,
     names: impl Iterator<Item = &'a str>,
@@ -29,7 +29,7 @@ pub(crate) fn with_name<'a>(
     }
 }
 
-/// Whether an error is about something that does not exist.
+/// Whether the error code means that a topic, partition or group does not exist.
 pub(crate) fn is_missing(code: Option<ErrorCode>) -> bool {
     matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound))
 }

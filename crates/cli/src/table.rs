@@ -1,4 +1,4 @@
-//! Plain aligned columns: no borders, header in capitals, numbers to the right.
+//! Plain aligned tables: no borders, an upper-case header, and right-aligned numbers.
 
 /// Rows under a header.
 #[derive(Clone, Debug)]
@@ -13,19 +13,23 @@ impl Table {
         Self { header: header.to_vec(), rows: Vec::new() }
     }
 
-    /// Adds a row; it has as many cells as the header.
+    /// Adds a row, which must have as many cells as the header.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let cells: Vec<String> = cells.into_iter().collect();
-        assert!(cells.len() == self.header.len(), "a row of {:?}", self.header);
+        assert!(
+            cells.len() == self.header.len(),
+            "row length does not match header {:?}",
+            self.header
+        );
         self.rows.push(cells);
     }
 
-    /// Whether there is no row.
+    /// Whether the table has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The lines, each with its line end; the header first if it is wanted.
+    /// Renders the table as newline-terminated lines, optionally preceded by the header.
     pub fn render(&self, with_header: bool) -> String {
         let header = self.header.iter().map(|name| name.to_uppercase()).collect();
         let header: Vec<Vec<String>> = if with_header { vec![header] } else { Vec::new() };
@@ -75,7 +79,7 @@ fn render_line(cells: &[String], columns: &[Column]) -> String {
     line
 }
 
-/// Characters, which is right for names that Kafka allows and near enough for the rest.
+/// The width in characters: exact for names that Kafka allows, and close enough for other text.
 fn width(cell: &str) -> usize {
     cell.chars().count()
 }

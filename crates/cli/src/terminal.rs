@@ -1,4 +1,4 @@
-//! The terminal: where results and everything else go, colour, questions.
+//! Terminal I/O: results on stdout, messages on stderr, colour and confirmation prompts.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -8,7 +8,7 @@ use crate::args::{Color, OutputFormat};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, render};
 
-/// Standard output and error, and how they are to be used.
+/// Standard output and standard error, with the output options.
 #[derive(Clone, Copy, Debug)]
 pub struct Terminal {
     format: OutputFormat,
@@ -32,7 +32,7 @@ impl Terminal {
         Self { format, no_header, color, quiet }
     }
 
-    /// The format of results.
+    /// The output format.
     pub fn format(&self) -> OutputFormat {
         self.format
     }
@@ -40,25 +40,25 @@ impl Terminal {
     /// Prints a result.
     ///
     /// # Errors
-    /// When stdout is closed or full.
+    /// Fails if stdout is closed or full.
     pub fn print(&self, value: &impl Render) -> Result<(), Failure> {
         self.raw(render(value, self.format, self.no_header)?.as_bytes())
     }
 
-    /// Prints bytes as they are.
+    /// Writes raw bytes to stdout.
     ///
     /// # Errors
-    /// When stdout is closed or full.
+    /// Fails if stdout is closed or full.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-            // A closed pipe is no failure: a reader such as `head` has read enough.
+            // A broken pipe is not a failure: a reader such as `head` has read enough.
             io::ErrorKind::BrokenPipe => Failure::new(Exit::Ok, error.to_string()),
-            _ => Failure::new(Exit::Failed, format!("cannot write to standard output: {error}")),
+            _ => Failure::new(Exit::Failed, format!("failed to write to standard output: {error}")),
         })
     }
 
-    /// Prints a message on stderr: what was done, or what would be done.
+    /// Prints a status message on stderr, unless `--quiet` is set.
     pub fn say(&self, line: impl AsRef<str>) {
         if !self.quiet {
             eprintln!("{}", line.as_ref());
@@ -83,12 +83,12 @@ impl Terminal {
         !self.quiet && io::stderr().is_terminal()
     }
 
-    /// Whether results may have colour.
+    /// Whether results on stdout may be coloured.
     pub(crate) fn colors_results(&self) -> bool {
         self.color && io::stdout().is_terminal()
     }
 
-    /// A progress bar in the form of indicatif's template; hidden if none is to be shown.
+    /// A progress bar with an indicatif template; hidden if progress is not shown.
     pub(crate) fn progress(&self, total: u64, template: &str) -> ProgressBar {
         if !self.shows_progress() {
             return ProgressBar::hidden();
@@ -102,16 +102,16 @@ impl Terminal {
         self.progress(total, "{bytes}/{total_bytes} {wide_bar} {eta}")
     }
 
-    /// Asks for confirmation before something is destroyed. Without a terminal `--yes` is needed.
+    /// Asks for confirmation before a destructive operation. Without a terminal, `--yes` is required.
     ///
     /// # Errors
-    /// When the answer is no, or there is no terminal to confirm on.
+    /// Fails if the user declines, or if there is no terminal.
     pub fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
         if yes {
             return Ok(());
         }
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            let message = format!("{question} There is no terminal to confirm on");
+            let message = format!("{question} Cannot ask for confirmation without a terminal");
             return Err(Failure::usage(message)
                 .with_hint("Add --yes to confirm, or --dry-run to see what would change."));
         }

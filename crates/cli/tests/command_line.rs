@@ -1,6 +1,6 @@
-//! The command line as people and scripts type it: defaults, what is refused.
+//! Tests of command-line parsing: defaults and usage errors.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use ottla_cli::{Cli, Local};
 
@@ -12,7 +12,7 @@ fn parse(line: &str) -> Result<Cli, String> {
 fn server(line: &str) -> ottla_cli::ServerArgs {
     match parse(line).unwrap().local() {
         Some(Local::Server(args)) => args,
-        other => panic!("{line:?} is {other:?}"),
+        other => panic!("{line:?} parsed as {other:?}"),
     }
 }
 

@@ -1,8 +1,8 @@
-//! `docs/cli.md`, made from the definition of the command line; `UPDATE_EXPECT=1` writes it anew.
+//! Checks that `docs/cli.md` matches the command-line definition; `UPDATE_EXPECT=1` regenerates it.
 //!
-//! It has what `--help` has, hidden commands and options left out, in the order of the help.
+//! The page has the same content and order as `--help`, and omits hidden commands and options.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,11 +13,11 @@ use ottla_cli::Cli;
 const HEAD: &str = "\
 # Command line
 
-`ottla` is one binary: a node, and the tools for every cluster that speaks Kafka's protocol. Without a command it is
-`ottla server`. `ottla COMMAND --help` shows what is here; how commands end is in [exit-codes.md](exit-codes.md).
+`ottla` is a single binary: a node, and the tools for any cluster that speaks the Kafka protocol. Without a command it runs
+`ottla server`. `ottla COMMAND --help` shows the same text as this page; for exit codes, see [exit-codes.md](exit-codes.md).
 
-This page is made from the definition of the command line, in crate `cli`:
-`UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference` writes it anew.
+This page is generated from the command-line definition in the `cli` crate.
+Regenerate it with `UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference`.
 ";
 
 #[test]
@@ -28,19 +28,22 @@ fn the_page_is_what_the_definition_says() {
         std::fs::write(&path, &page).unwrap();
     }
     let committed = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(committed == page, "docs/cli.md is not current; UPDATE_EXPECT=1 writes it anew");
+    assert!(
+        committed == page,
+        "docs/cli.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
+    );
 }
 
 fn page() -> String {
     let mut root = Cli::command();
     root.build();
     let mut page = HEAD.to_owned();
-    page.push_str("\n| command | does |\n|---|---|\n");
+    page.push_str("\n| command | description |\n|---|---|\n");
     for command in shown(&root) {
         let name = command.get_name();
         writeln!(page, "| [`{name}`](#ottla-{name}) | {} |", about(command)).unwrap();
     }
-    page.push_str("\n## Options of every command\n");
+    page.push_str("\n## Global options\n");
     let shared = root.get_arguments().filter(|arg| is_listed(arg));
     page.push_str(&arguments(shared));
     for command in shown(&root) {
@@ -70,7 +73,7 @@ fn shown(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help")
 }
 
-/// Arguments of a command itself; `--help` and `--version` say nothing of it.
+/// Whether to document an argument: hidden ones, `--help` and `--version` are omitted.
 fn is_listed(arg: &Arg) -> bool {
     !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str())
 }
@@ -79,7 +82,7 @@ fn about(command: &Command) -> String {
     cell(&command.get_about().map(ToString::to_string).unwrap_or_default())
 }
 
-/// All that is said of a command, each paragraph a sentence at least.
+/// A command's full description, with each paragraph ending in a full stop.
 fn long_about(command: &Command) -> String {
     let text = command.get_long_about().or_else(|| command.get_about());
     let text = text.map(ToString::to_string).unwrap_or_default();
@@ -98,7 +101,7 @@ fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
     }
 }
 
-/// `-b`, `--brokers HOST:PORT`.
+/// An argument's names and value, such as `-b`, `--brokers HOST:PORT`.
 fn spelling(arg: &Arg) -> String {
     let takes_value = arg.is_positional() || arg.get_action().takes_values();
     let names = arg.get_value_names().unwrap_or_default();
@@ -126,7 +129,7 @@ fn meaning(arg: &Arg) -> String {
     let possible: Vec<_> = arg.get_possible_values();
     let possible = possible.iter().filter(|value| !value.is_hide_set());
     let possible: Vec<String> = possible.map(|value| format!("`{}`", value.get_name())).collect();
-    // A flag takes no value to choose.
+    // Flags take no value, so do not list possible values for them.
     if arg.get_action().takes_values() && !possible.is_empty() {
         text.push_str(&format!("; one of {}", possible.join(", ")));
     }
@@ -140,7 +143,7 @@ fn meaning(arg: &Arg) -> String {
     text
 }
 
-/// Text that may stand in a table.
+/// Escapes text for a Markdown table cell.
 fn cell(text: &str) -> String {
     text.replace('\n', " ").replace('|', "\\|")
 }

@@ -7,10 +7,10 @@ use ottla_protocol::fetch_response::AbortedTransaction;
 use ottla_record::{Batch, ControlType, DecompressLimits};
 use ottla_types::{Offset, ProducerId};
 
-/// The aborted transactions in one partition's response, at the current batch.
+/// Tracks the aborted transactions in one partition's Fetch response while its batches are read.
 #[derive(Debug)]
 pub(crate) struct Aborted {
-    /// Transactions that begin later, the next one last.
+    /// Transactions that start after the current batch, in descending offset order.
     ahead: Vec<(Offset, ProducerId)>,
     open: BTreeSet<ProducerId>,
 }
@@ -81,7 +81,7 @@ mod tests {
             .map(|(first_offset, producer_id)| AbortedTransaction { first_offset, producer_id });
         let mut aborted = Aborted::new(Some(named.into()));
         for (batch, hidden) in [
-            (data(2, 1, true), false), // of the transaction before
+            (data(2, 1, true), false), // belongs to the previous transaction
             (data(3, 1, true), true),
             (data(4, 2, true), false),
             (data(5, 1, false), false),

@@ -10,8 +10,8 @@ pub trait Request: Message {
     /// Key of the API.
     const API: ApiKey;
 
-    /// For how many milliseconds after this response the client must not send requests, because it
-    /// has exceeded a quota.
+    /// How long the client is throttled after this response because it exceeded a quota, in milliseconds. It must not
+    /// send requests during that time.
     fn throttle_ms(response: &Self::Response) -> i32 {
         let _ = response;
         0

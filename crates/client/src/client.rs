@@ -1,6 +1,6 @@
 //! A client's view of a cluster: brokers, topics, leaders and coordinators.
 //!
-//! [`crate::reach`] connects to the brokers.
+//! [`crate::connect`] connects to the brokers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,20 +21,19 @@ use crate::waits::{Board, Waits};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClientOptions {
-    /// Bootstrap addresses; one that works is enough.
+    /// Bootstrap addresses; one reachable address is enough.
     pub bootstrap: Vec<HostPort>,
-    /// Whether the bootstrap addresses belong to controllers instead of brokers (KIP-919). Calls
-    /// about configs are then sent to controllers; other calls that controllers support say so.
+    /// Whether the bootstrap addresses belong to controllers instead of brokers (KIP-919). Config calls are then sent
+    /// to controllers; other calls that support controllers document it.
     pub controllers: bool,
     /// Options of each connection.
     pub connection: ConnectionOptions,
-    /// How long a call is repeated after transient errors.
+    /// How long a call is retried after transient errors.
     pub api_timeout: Duration,
-    /// How long to retry the first connection while it is refused by all addresses: a node that is
-    /// starting listens soon. Zero does not retry.
+    /// How long to retry the first connection while all addresses refuse it, since a starting node will soon listen.
+    /// Zero disables these retries.
     pub start_patience: Duration,
-    /// After this time a topic's metadata is fetched again, to find new partitions
-    /// (`metadata.max.age.ms`).
+    /// Age at which a topic's metadata is refreshed, to discover new partitions (`metadata.max.age.ms`).
     pub metadata_max_age: Duration,
 }
 
@@ -54,7 +53,7 @@ impl ClientOptions {
     }
 }
 
-/// A client of a cluster. Cheap to clone.
+/// A Kafka client for one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -67,19 +66,19 @@ struct Inner {
     state: Mutex<State>,
 }
 
-/// Current knowledge of the cluster.
+/// Cached cluster metadata and connections.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// Whether any connection has succeeded.
     pub(crate) reached: bool,
     /// The connection for requests that any broker can handle.
     pub(crate) bootstrap: Option<Connection>,
-    /// Number of times that the client has switched to another broker for these requests.
+    /// How often the client has switched `bootstrap` to another broker.
     pub(crate) passed: usize,
     pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
     pub(crate) addresses: BTreeMap<NodeId, HostPort>,
-    /// Whether any advertised address could be reached.
+    /// Whether any advertised address was reachable.
     pub(crate) advertised_works: bool,
     pub(crate) topics: HashMap<String, Known>,
 }
@@ -92,28 +91,28 @@ pub(crate) struct Known {
 }
 
 impl Client {
-    /// A client that connects when it is first used.
+    /// Creates a client that connects on first use.
     pub fn new(options: ClientOptions) -> Self {
         Self {
             inner: Arc::new(Inner { options, board: Board::default(), state: Mutex::default() }),
         }
     }
 
-    /// Its options.
+    /// The client's options.
     pub fn options(&self) -> &ClientOptions {
         &self.inner.options
     }
 
-    /// Returns what this client is waiting for, so that a program can tell its user. It does not
-    /// keep the client alive.
+    /// Returns a handle that reports slow operations, so that an application can show them to its user. The handle does
+    /// not keep the client alive.
     pub fn waits(&self) -> Waits {
         self.inner.board.waits()
     }
 
-    /// Fetches metadata of the brokers and of some topics; `None` stands for all topics.
+    /// Fetches metadata for the brokers and the given topics; `None` means all topics.
     ///
     /// # Errors
-    /// When no broker answers. Errors of single topics are in the result.
+    /// Fails if no broker responds. Per-topic errors are part of the result.
     pub async fn metadata(
         &self,
         topics: Option<&[&str]>,
@@ -132,8 +131,7 @@ impl Client {
         Refusal::check(response.error_code, None, || "metadata".to_owned())?;
         let metadata = ClusterMetadata::from_wire(response);
         if !metadata.brokers.is_empty() {
-            // A broker that is not in the response no longer exists, and must not be asked any
-            // more.
+            // A broker that is missing from the response is gone and must no longer be contacted.
             let is_there = |id: &NodeId| metadata.broker(*id).is_some();
             self.state().addresses.retain(|id, _| is_there(id));
         }
@@ -148,7 +146,7 @@ impl Client {
         Ok(metadata)
     }
 
-    /// Stores the addresses of nodes.
+    /// Caches the addresses of nodes.
     pub(crate) fn remember(&self, nodes: &[Node]) {
         let mut state = self.state();
         for node in nodes {
@@ -159,16 +157,16 @@ impl Client {
         }
     }
 
-    /// Metadata of a topic. Fetches it again if it is too old ([`ClientOptions::metadata_max_age`])
-    /// or if the topic is still being created.
+    /// Returns a topic's metadata. Refreshes it if it has expired ([`ClientOptions::metadata_max_age`]) or if the topic
+    /// is still being created.
     ///
     /// # Errors
-    /// When the topic does not exist or the client may not describe it.
+    /// Fails if the topic does not exist or the client is not authorized to describe it.
     pub async fn topic(&self, name: &str, create: bool) -> Result<TopicMetadata, ClientError> {
         self.shared_topic(name, create).await.map(Arc::unwrap_or_clone)
     }
 
-    /// As [`Self::topic`], without a copy.
+    /// Like [`Self::topic`], without cloning the metadata.
     pub(crate) async fn shared_topic(
         &self,
         name: &str,
@@ -178,8 +176,7 @@ impl Client {
             return self.refreshed_topic(name, create).await.map(Arc::new);
         };
         if is_old {
-            // Without a response the old metadata is used; the next request shows whether it is
-            // still valid.
+            // If the refresh fails, use the cached metadata; the next request shows whether it is still valid.
             let asked = self.metadata(Some(&[name]), false).await;
             let newer = asked.ok().and_then(|_| self.known_topic(name));
             return Ok(newer.map_or(known, |(newer, _)| newer));
@@ -187,8 +184,8 @@ impl Client {
         Ok(known)
     }
 
-    /// The known metadata of a topic, and whether it is too old. Returns true for that only once,
-    /// to the caller that then fetches it.
+    /// Returns a topic's cached metadata, and whether it has expired. Expiry is reported only once, to the caller that
+    /// must then refresh it.
     pub(crate) fn known_topic(&self, name: &str) -> Option<(Arc<TopicMetadata>, bool)> {
         let mut state = self.state();
         let known = state.topics.get_mut(name).filter(|known| known.topic.error.is_none())?;
@@ -200,10 +197,10 @@ impl Client {
         Some((Arc::clone(&known.topic), is_old))
     }
 
-    /// As [`Self::topic`], but always fetches the metadata.
+    /// Like [`Self::topic`], but always fetches the metadata.
     ///
     /// # Errors
-    /// As [`Self::topic`].
+    /// See [`Self::topic`].
     pub async fn refreshed_topic(
         &self,
         name: &str,
@@ -218,14 +215,14 @@ impl Client {
                 None => Ok(topic),
             }
         };
-        // A missing topic is only waited for if it is being created.
+        // Wait for a missing topic only if it is being created.
         self.retry(&format!("waiting for topic {name}"), create, ask).await
     }
 
-    /// A connection to the leader of a partition.
+    /// Returns a connection to the leader of a partition.
     ///
     /// # Errors
-    /// When the partition does not exist or has no leader.
+    /// Fails if the partition does not exist or has no leader.
     pub async fn leader(
         &self,
         topic: &str,
@@ -235,10 +232,10 @@ impl Client {
         self.node(id).await
     }
 
-    /// The leader of a partition.
+    /// Returns the leader of a partition.
     ///
     /// # Errors
-    /// When the partition does not exist or has no leader.
+    /// Fails if the partition does not exist or has no leader.
     pub async fn leader_id(
         &self,
         topic: &str,
@@ -253,16 +250,15 @@ impl Client {
             message: Some(partitions_there_are(topic, known.partitions.len())),
         })?;
         let none = || {
-            // Between two leaders there is none; the next attempt must fetch new metadata.
+            // There is no leader during an election; the next attempt must fetch new metadata.
             self.forget_topic(topic);
             Refusal { what: what(), code: ErrorCode::LeaderNotAvailable, message: None }
         };
         Ok(found.leader.ok_or_else(none)?)
     }
 
-    /// Removes the metadata of a topic, after a broker reported that it is outdated or did not
-    /// answer. The next metadata is fetched from another broker, because one that is cut off does
-    /// not know new leaders.
+    /// Invalidates a topic's cached metadata, after a broker reported it as stale or did not respond. The next refresh
+    /// uses another broker, because an isolated broker does not learn of new leaders.
     pub fn forget_topic(&self, name: &str) {
         let removed = self.state().topics.remove(name);
         if removed.is_some() {
@@ -270,7 +266,7 @@ impl Client {
         }
     }
 
-    /// Sends the next request for any broker to another one, if there is one.
+    /// Switches requests that any broker can handle to another broker, if there is one.
     pub(crate) fn ask_another(&self) {
         let mut state = self.state();
         if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {
@@ -279,15 +275,15 @@ impl Client {
         }
     }
 
-    /// A connection to the coordinator of a group.
+    /// Returns a connection to the coordinator of a group.
     ///
     /// # Errors
-    /// When it is not found in time.
+    /// Fails if the coordinator is not found before the timeout.
     pub async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
         Ok(self.coordinator_node(Keeps::Groups, group, Purpose::Any).await?.1)
     }
 
-    /// As [`Self::coordinator`], with its node id.
+    /// Like [`Self::coordinator`], but also returns the node id.
     pub(crate) async fn coordinator_node(
         &self,
         keeps: Keeps,
@@ -325,7 +321,7 @@ impl Client {
             };
             let id = NodeId::from_wire(node).ok_or_else(none)?;
             match self.node_for(id, purpose).await {
-                // It has died since, and there will be another one.
+                // The coordinator has gone down since the lookup; another broker will take over.
                 Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
                     Err(none().into())
                 }
@@ -340,12 +336,12 @@ impl Client {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        // Entries are replaced as a whole, so the state is valid even after a panic.
+        // Entries are replaced in a single assignment, so the state is valid even after a panic.
         self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What a coordinator manages, with Kafka's numbers for the key types.
+/// The coordinator type; the discriminants are Kafka's FindCoordinator key types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum Keeps {
@@ -362,10 +358,10 @@ impl Keeps {
     }
 }
 
-/// Error text with the valid partition numbers of a topic.
+/// Returns an error message that states a topic's valid partition indexes.
 pub(crate) fn partitions_there_are(topic: &str, partitions: usize) -> String {
     match partitions {
-        1 => format!("topic {topic} has one partition, number 0"),
+        1 => format!("topic {topic} has only partition 0"),
         many => format!("topic {topic} has {many} partitions, numbered from 0"),
     }
 }

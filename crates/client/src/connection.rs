@@ -32,7 +32,7 @@ pub struct ConnectionOptions {
     pub request_timeout: Duration,
     /// Socket and frame limits, and encryption.
     pub outbound: OutboundOptions,
-    /// How the client proves who it is; `None` if it need not.
+    /// The SASL authentication settings; `None` disables SASL.
     pub login: Option<Login>,
 }
 
@@ -47,7 +47,7 @@ impl Default for ConnectionOptions {
     }
 }
 
-/// A connection to a broker or controller. Cheap to clone; several requests may be in progress.
+/// A connection to a broker or controller. Cheap to clone; several requests may be in flight.
 #[derive(Clone, Debug)]
 pub struct Connection {
     outbound: Outbound,
@@ -56,10 +56,10 @@ pub struct Connection {
     request_timeout: Duration,
     offered: Arc<ApiVersionsResponse>,
     ranges: Arc<HashMap<i16, (i16, i16)>>,
-    /// Receives what the connection is waiting for, if a client displays that.
+    /// Where pending operations are registered, if the connection belongs to a client.
     board: Option<Board>,
     silent_until: Arc<Mutex<Option<Instant>>>,
-    /// After this time the broker wants another login. A new connection brings it.
+    /// When the SASL session is about to expire. The connection is then replaced instead of re-authenticated.
     use_until: Option<Instant>,
 }
 
@@ -67,27 +67,27 @@ impl Connection {
     /// Connects and requests the supported API versions.
     ///
     /// # Errors
-    /// When the connection fails, or the other side is not a broker.
+    /// Fails if the connection cannot be established or the peer is not a broker.
     pub async fn open(address: HostPort, options: &ConnectionOptions) -> Result<Self, ClientError> {
         Self::connect(address, options, None).await
     }
 
-    /// As [`Self::open`]; reports to the board what the connection is waiting for.
+    /// Like [`Self::open`], but registers pending operations in `board`.
     pub(crate) async fn watched(
         address: HostPort,
         options: &ConnectionOptions,
         board: Board,
     ) -> Result<Self, ClientError> {
         let _wait = board.begin(format!("connecting to {address}"), Instant::now());
-        // Behind a pointer, because every request may connect: its future stays small, and its type shallow for the compiler.
+        // Boxed because any request may have to connect: this keeps the request futures small and their types shallow
+        // for the compiler.
         let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(Self::connect(address, options, Some(board.clone())));
         connect.await
     }
 
-    /// Tries all addresses of the host name, for instance the IPv6 and the IPv4 one of `localhost`.
-    /// An attempt has succeeded only when ApiVersions is answered, because a port forwarder may
-    /// accept connections and close them.
+    /// Tries all addresses of the host name, such as the IPv6 and IPv4 addresses of `localhost`. An attempt succeeds
+    /// only once the ApiVersions response arrives, because a port forwarder may accept connections and then close them.
     async fn connect(
         address: HostPort,
         options: &ConnectionOptions,
@@ -105,7 +105,7 @@ impl Connection {
             Self::connect_to(socket, address, options, board.clone())
         });
         first_of(tries.collect(), NEXT_ADDRESS).await.map_err(|mut errors| {
-            // An error after a successful connection says more than a failed connection.
+            // An error on an established connection is more informative than a failure to connect.
             let told = errors.iter().position(|error| !matches!(error, ClientError::Connect(_)));
             match told {
                 Some(told) => errors.swap_remove(told),
@@ -156,27 +156,27 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Address of the other side.
+    /// The peer's address.
     pub fn address(&self) -> &HostPort {
         &self.address
     }
 
-    /// Resolved address of the other side.
+    /// The peer's resolved address.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.outbound.peer()
     }
 
-    /// The connection below, for messages that are no requests of this crate.
+    /// The underlying connection, for messages that are not this crate's requests.
     pub fn outbound(&self) -> &Outbound {
         &self.outbound
     }
 
-    /// The response to ApiVersions: APIs, versions, features.
+    /// The ApiVersions response: APIs, versions and features.
     pub fn offered(&self) -> &ApiVersionsResponse {
         &self.offered
     }
 
-    /// Whether the connection is closed, or must be replaced because the login ends soon.
+    /// Whether the connection is closed, or must be replaced because its SASL session is about to expire.
     pub fn is_closed(&self) -> bool {
         self.outbound.is_closed() || self.use_until.is_some_and(|until| until < Instant::now())
     }
@@ -189,16 +189,16 @@ impl Connection {
     /// Sends a request in the highest version that both sides support.
     ///
     /// # Errors
-    /// When the API is not supported, the exchange fails, or the response cannot be decoded. The
-    /// caller must check error codes in the response.
+    /// Fails if the API is not supported, the exchange fails, or the response cannot be decoded. The caller must check
+    /// the error codes in the response.
     pub async fn send<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
         self.send_capped(request, i16::MAX, self.request_timeout).await
     }
 
-    /// As [`Self::send`], with a maximum version and another timeout.
+    /// Like [`Self::send`], with a maximum version and a custom timeout.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// See [`Self::send`].
     pub async fn send_capped<Q: Request>(
         &self,
         request: &Q,
@@ -213,7 +213,7 @@ impl Connection {
     /// Sends a request that has no response: Produce with acks=0.
     ///
     /// # Errors
-    /// When the API is not supported or the connection is closed.
+    /// Fails if the API is not supported or the connection is closed.
     pub async fn send_only<Q: Request>(
         &self,
         request: &Q,
@@ -224,10 +224,10 @@ impl Connection {
         Ok(self.outbound.send_only(encode).await?)
     }
 
-    /// The version in which a request would be sent.
+    /// Returns the version in which a request would be sent.
     ///
     /// # Errors
-    /// When there is no version that both sides support.
+    /// Fails if no version is supported by both sides.
     pub fn version_of<Q: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         self.pick(Q::API, Q::VERSIONS, version_max)
     }
@@ -263,11 +263,11 @@ impl Connection {
         Ok(response)
     }
 
-    /// Waits until the broker reads from this client again. After a quota is exceeded it does not,
-    /// and a request sent during that time could reach its timeout (KIP-219).
+    /// Waits until the throttle time is over. The broker mutes the connection after a quota violation, so a request
+    /// sent earlier could time out (KIP-219).
     pub(crate) async fn keep_silent(&self) {
         let Some(until) = self.silent_until() else { return };
-        let what = || format!("pausing, because a quota of {} is exceeded", self.address);
+        let what = || format!("throttled by {} for exceeding a quota", self.address);
         let _wait = self.board.as_ref().map(|board| board.begin(what(), Instant::now()));
         tokio::time::sleep_until(until).await;
     }
@@ -278,7 +278,7 @@ impl Connection {
     }
 
     fn throttled(&self, millis: i32) {
-        // Brokers before 2.0 delay the response instead; they do not support Fetch 8.
+        // Brokers before 2.0, which do not support Fetch version 8, delay the response instead.
         let waits_itself = self.range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
         let time = u64::try_from(millis).unwrap_or_default();
         if 0 < time && !waits_itself {
@@ -289,10 +289,9 @@ impl Connection {
     }
 
     fn wait_for(&self, api: ApiKey, timeout: Duration) -> Option<Wait> {
-        // A request with a longer timeout than usual, such as Fetch, counts as waiting only after
-        // the additional time.
+        // A request with an extended timeout, such as Fetch, is reported as waiting only after the extra time.
         let usual = Instant::now() + timeout.saturating_sub(self.request_timeout);
-        let what = || format!("waiting for the answer of {} to {}", self.address, api.name());
+        let what = || format!("waiting for {} to respond to {}", self.address, api.name());
         self.board.as_ref().map(|board| board.begin(what(), usual))
     }
 
@@ -304,8 +303,8 @@ impl Connection {
         })
     }
 
-    /// Requests the API versions in this client's version. A broker that does not support it
-    /// answers in version 0 with its own versions (KIP-511), and the request is repeated.
+    /// Sends ApiVersions in this client's preferred version. A broker that does not support that version responds in
+    /// version 0 with its supported range (KIP-511), and the request is retried.
     async fn negotiate(&self) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: Str::from_static("ottla"),
@@ -334,7 +333,7 @@ impl Connection {
                     continue;
                 }
             };
-            let what = || format!("ApiVersions of {}", self.address);
+            let what = || format!("ApiVersions request to {}", self.address);
             Refusal::check(response.error_code, None, what)?;
             return Ok(response);
         }
@@ -350,13 +349,13 @@ async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, ClientError> {
     })
 }
 
-/// The part of a login's life after which another connection is opened: requests under way must be answered before the
-/// end.
+/// The fraction of the SASL session lifetime after which the connection is replaced, so that in-flight requests
+/// complete before the session expires.
 const USED_OF_LIFE: f64 = 0.85;
 
-/// After this time without an answer, the next address is tried in parallel (RFC 8305).
+/// After this time without a response, the next address is tried in parallel (RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
-/// Every broker since Kafka 3.9 supports version 4; older ones use the fallback.
+/// Every broker since Kafka 3.9 supports version 4; older brokers trigger the fallback.
 const FIRST_TRY: i16 = 4;
 
 fn encode_request<M: Message>(
@@ -381,7 +380,8 @@ fn encode_request<M: Message>(
     Ok(writer.into_parts())
 }
 
-/// Most memory that is reserved for a request: what is larger consists of records, which are shared and not copied.
+/// Maximum initial buffer size for a request, in bytes. Larger requests consist mostly of records, which are shared
+/// rather than copied.
 const INLINE_MAX: usize = 1000;
 
 fn decode_response<M: Message>(api: ApiKey, version: i16, frame: Bytes) -> Result<M, DecodeError> {

@@ -1,8 +1,8 @@
-//! A consumer of given partitions, which fetches from all their leaders at once.
+//! A consumer of manually assigned partitions, which fetches from all their leaders concurrently.
 //!
-//! Slow operations run in tasks (see [`tasks`]), so that a poll returns in time and a missing
-//! leader delays only its own partitions. There is no group membership (see
-//! [`crate::GroupConsumer`]). The next fetch is sent while the program handles the records of the last.
+//! Slow operations run in tasks (see [`tasks`]), so that a poll returns on time and a missing leader delays only its
+//! own partitions. For group membership, see [`crate::GroupConsumer`]. The next fetch is sent while the application
+//! processes the previous records.
 
 pub(crate) mod records;
 mod session;
@@ -36,31 +36,31 @@ pub struct ConsumerOptions {
     pub partition_max_bytes: u32,
     /// How long the broker waits for records (`fetch.max.wait.ms`).
     pub max_wait: Duration,
-    /// Minimum size of a response in bytes, unless `max_wait` ends (`fetch.min.bytes`).
+    /// Minimum size of a response in bytes, unless `max_wait` expires (`fetch.min.bytes`).
     pub min_bytes: u32,
-    /// Where to continue if an offset does not exist any more; `None` returns an error.
+    /// Where to reset an offset that is out of range; `None` returns an error instead.
     pub reset: Option<OffsetSpec>,
     /// Whether to skip records of open and aborted transactions.
     pub read_committed: bool,
-    /// Limits of decompression.
+    /// Decompression limits.
     pub decompress: DecompressLimits,
-    /// Where the consumer runs (`client.rack`); leaders may then send it to a nearer replica (KIP-392).
+    /// The consumer's rack (`client.rack`); leaders may redirect it to a closer replica (KIP-392).
     pub rack: Option<String>,
 }
 
-/// What a consumer has done so far.
+/// Cumulative consumer statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerStats {
-    /// Records that polls have returned.
+    /// Records returned by polls.
     pub records: u64,
     /// Size of the fetched batches, in bytes.
     pub bytes: u64,
-    /// Answered fetches.
+    /// Completed fetches.
     pub fetches: u64,
-    /// The time that they took together, with the broker's waiting for records.
+    /// Total duration of the completed fetches, including the time the broker waited for records.
     pub fetch_time: Duration,
-    /// Records that came from a replica that is not the leader.
+    /// Records fetched from followers.
     pub records_from_followers: u64,
 }
 
@@ -83,28 +83,28 @@ impl Default for ConsumerOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumedRecord {
-    /// Its topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition index.
     pub partition: PartitionIndex,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its time.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Whether the producer or the broker set the time.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
-    /// Epoch of the leader that wrote it.
+    /// Epoch of the leader that appended the record.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Its key.
+    /// The key.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
 impl ConsumedRecord {
-    /// A record without key, value, headers and time, for tests of programs that print records.
+    /// Creates a record without key, value, headers or timestamp, for testing programs that print records.
     pub fn new(topic: &str, partition: PartitionIndex, offset: Offset) -> Self {
         Self {
             topic: Arc::from(topic),
@@ -126,9 +126,9 @@ pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
     positions: BTreeMap<Partition, Position>,
-    /// Topics whose new partitions are read too, with the number of known partitions.
+    /// Topics whose new partitions are assigned automatically, with the known partition count.
     followed: BTreeMap<Arc<str>, usize>,
-    /// Topic ids for the positions: a topic that was deleted and created again has another id.
+    /// The topic ids that the positions refer to; a recreated topic has a different id.
     ids: BTreeMap<Arc<str>, Uuid>,
     tasks: JoinSet<Done>,
     sessions: BTreeMap<NodeId, Session>,
@@ -140,7 +140,7 @@ pub struct Consumer {
 
 type Partition = (Arc<str>, PartitionIndex);
 
-/// Ends of partitions at the time of [`Consumer::ends`].
+/// The end offsets of the partitions at the time of [`Consumer::ends`].
 #[derive(Clone, Debug)]
 pub struct Ends(BTreeMap<Partition, Offset>);
 
@@ -149,7 +149,7 @@ struct Position {
     next: Offset,
     high_watermark: Option<Offset>,
     state: State,
-    /// The replica that the leader has named, and when the leader is asked again.
+    /// The preferred read replica that the leader named, and when that choice expires.
     replica: Option<(NodeId, Instant)>,
 }
 
@@ -159,20 +159,20 @@ impl Position {
     }
 }
 
-/// State of a partition.
+/// The fetch state of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It can be fetched from its next offset.
+    /// The partition can be fetched from its next offset.
     Ready,
-    /// Its topic's metadata must be fetched again, because its leader refused or did not answer.
+    /// The topic's metadata must be refreshed, because the leader returned an error or did not respond.
     Stale,
-    /// Its offset must be looked up.
+    /// The offset must be looked up.
     Lost(OffsetSpec),
-    /// Its offset is being looked up.
+    /// The offset lookup is in progress.
     Sought(OffsetSpec),
 }
 
-/// Partitions that cannot be read at the moment.
+/// Partitions that currently cannot be fetched.
 #[derive(Debug)]
 struct Hindered {
     partitions: BTreeSet<Partition>,
@@ -180,7 +180,7 @@ struct Hindered {
 }
 
 impl Consumer {
-    /// A consumer without partitions.
+    /// Creates a consumer without assigned partitions.
     pub fn new(client: Client, options: ConsumerOptions) -> Self {
         Self {
             client,
@@ -196,12 +196,12 @@ impl Consumer {
         }
     }
 
-    /// The client underneath.
+    /// The underlying client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Adds a partition, or changes its position; `next` is the next offset to read.
+    /// Assigns a partition, or changes its position; `next` is the next offset to read.
     pub fn assign(&mut self, topic: &str, partition: PartitionIndex, next: Offset) {
         self.forget_tasks();
         let position = Position::new(next, State::Ready);
@@ -209,10 +209,10 @@ impl Consumer {
         self.positions.insert((Arc::from(topic), partition), position);
     }
 
-    /// As [`Self::assign`], after looking up the offset.
+    /// Like [`Self::assign`], after looking up the offset.
     ///
     /// # Errors
-    /// When the lookup fails.
+    /// Fails if the lookup fails.
     pub async fn assign_at(
         &mut self,
         topic: &str,
@@ -224,8 +224,8 @@ impl Consumer {
         Ok(next)
     }
 
-    /// As [`Self::assign_at`], but the offset is looked up during polls, so that a partition
-    /// without a leader does not delay others.
+    /// Like [`Self::assign_at`], but the offset is looked up during polls, so that a partition without a leader does
+    /// not delay the others.
     pub fn assign_from(&mut self, topic: &str, partition: PartitionIndex, spec: OffsetSpec) {
         self.assign(topic, partition, Offset::ZERO);
         if let Some(position) = self.positions.get_mut(&(Arc::from(topic), partition)) {
@@ -233,8 +233,8 @@ impl Consumer {
         }
     }
 
-    /// Also reads new partitions of a topic, which are not in `known`, from their first record.
-    /// They are found when the topic's metadata is fetched again
+    /// Automatically assigns a topic's new partitions (those not in `known`), starting at their earliest offset. They
+    /// are discovered when the topic's metadata is refreshed
     /// ([`ClientOptions::metadata_max_age`](crate::ClientOptions::metadata_max_age)).
     pub fn follow(&mut self, known: &TopicMetadata) {
         self.followed.insert(Arc::from(known.name.as_str()), known.partitions.len());
@@ -261,12 +261,12 @@ impl Consumer {
         known.map(|((topic, index), at)| (&**topic, *index, at.next))
     }
 
-    /// What it has done so far.
+    /// Returns the consumer's statistics.
     pub fn stats(&self) -> ConsumerStats {
         self.stats
     }
 
-    /// Offsets between its positions and the ends of its partitions, according to the last responses.
+    /// The total lag of the assigned partitions, in offsets, according to the latest responses.
     pub fn lag(&self) -> u64 {
         self.positions
             .values()
@@ -274,25 +274,25 @@ impl Consumer {
             .sum()
     }
 
-    /// Whether all partitions have been read to the end, according to the last responses.
+    /// Whether all partitions have been read to the end, according to the latest responses.
     pub fn is_at_end(&self) -> bool {
         self.positions.values().all(|at| at.high_watermark.is_some_and(|end| end <= at.next))
     }
 
-    /// Why some partitions cannot be read at the moment, and since when: a leader does not answer,
-    /// or there is none. [`Self::poll`] keeps trying.
+    /// Why some partitions currently cannot be fetched, and since when: the leader is missing or does not respond.
+    /// [`Self::poll`] keeps retrying.
     pub fn hindered(&self) -> Option<Waiting> {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }
 
-    /// Looks up the current ends of the partitions. With `ottla.durability=fsync` a broker shows
-    /// records only after syncing them; the result then includes all acknowledged records.
+    /// Looks up the current end offsets of the partitions. With `ottla.durability=fsync`, a broker exposes records only
+    /// after syncing them; the result then covers all acknowledged records.
     ///
-    /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction
-    /// may hide existing records.
+    /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction may hide existing
+    /// records.
     ///
     /// # Errors
-    /// When a lookup fails.
+    /// Fails if a lookup fails.
     pub async fn ends(&self) -> Result<Ends, ClientError> {
         let mut ends = BTreeMap::new();
         for key in self.positions.keys().filter(|_| !self.options.read_committed) {
@@ -302,20 +302,19 @@ impl Consumer {
         Ok(Ends(ends))
     }
 
-    /// Whether everything before `ends` has been read, and no records are left according to the
-    /// last responses.
+    /// Whether everything before `ends` has been read, and no records are left according to the latest responses.
     pub fn is_past(&self, ends: &Ends) -> bool {
         let past = |(key, at): (_, &Position)| ends.0.get(key).is_none_or(|end| *end <= at.next);
         self.is_at_end() && self.positions.iter().all(past)
     }
 
-    /// Returns the records of the next response, in offset order for each partition, or none after
-    /// `patience`. No record is lost if the call is cancelled.
+    /// Returns the records of the next response, in offset order per partition, or no records after `patience`.
+    /// Cancelling the call loses no records.
     ///
     /// # Errors
-    /// When no broker can be reached, a topic was deleted, or records are invalid. The consumer
-    /// finds new leaders by itself and waits for missing ones ([`Self::hindered`]). After a
-    /// retriable error the next call continues at the same position.
+    /// Fails if no broker is reachable, a topic was deleted, or records are invalid. The consumer discovers new leaders
+    /// and waits for missing leaders by itself ([`Self::hindered`]). After a retriable error, the next call resumes at
+    /// the same position.
     pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + patience;
         loop {
@@ -336,13 +335,14 @@ impl Consumer {
                         return Ok(records);
                     }
                 }
-                // The panic was reported already; the task's work is started again.
+                // The panic has already been reported; restart the task's work.
                 _ => self.restart_tasks(),
             }
         }
     }
 
-    /// Adds what other brokers have sent meanwhile, and asks for more. An error shows again in the next poll.
+    /// Adds the records that other brokers have returned in the meantime, and starts the next fetches. Errors are
+    /// dropped; they recur in the next poll.
     fn gather(&mut self, records: &mut Vec<ConsumedRecord>) {
         while let Some(done) = self.tasks.try_join_next() {
             match done {
@@ -365,7 +365,7 @@ pub(crate) async fn look_up(
     client.retry(&what, true, || look_up_once(client, topic, partition, spec)).await
 }
 
-/// As [`look_up`], without retries.
+/// Like [`look_up`], without retries.
 async fn look_up_once(
     client: &Client,
     topic: &str,
@@ -373,7 +373,7 @@ async fn look_up_once(
     spec: OffsetSpec,
 ) -> Result<Offset, ClientError> {
     let admin = Admin::new(client.clone());
-    // If there is no record at or after the time, use the end of the partition.
+    // If there is no record at or after the timestamp, use the end offset.
     for at in [spec, OffsetSpec::Latest] {
         let mut all = admin.list_offsets(topic, &[partition], at).await?;
         let found = all.remove(&partition).transpose()?.and_then(|found| found.offset);

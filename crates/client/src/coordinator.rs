@@ -1,4 +1,4 @@
-//! A connection to the coordinator of a group or a transactional id, which is looked up again when the coordinator moves.
+//! A connection to a group or transaction coordinator, which is rediscovered when the coordinator changes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -35,7 +35,7 @@ impl Coordinator {
         Ok(connection)
     }
 
-    /// Checks an error code in a response.
+    /// Checks an error code in a response, and disconnects if the coordinator has changed.
     pub(crate) fn check(&self, code: i16, message: Option<&str>) -> Result<(), Refusal> {
         let moved = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable];
         if moved.iter().any(|moved| moved.code() == code) {
@@ -44,7 +44,7 @@ impl Coordinator {
         Refusal::check(code, message, || format!("{} {}", self.keeps.name(), self.key))
     }
 
-    /// The next request gets a new connection.
+    /// Drops the connection, so that the next request rediscovers the coordinator.
     pub(crate) fn disconnect(&self) {
         *self.open() = None;
     }
@@ -58,7 +58,7 @@ impl Coordinator {
         self.connection().await?.send_capped(request, version_max, timeout).await
     }
 
-    /// Sends a request until `code` finds no error in its response, the error lasts, or the time is over.
+    /// Retries a request until `code` finds no error in the response, the error is permanent, or the timeout expires.
     pub(crate) async fn insist<Q: Request>(
         &self,
         request: &Q,
@@ -77,7 +77,7 @@ impl Coordinator {
     }
 
     fn open(&self) -> MutexGuard<'_, Option<Connection>> {
-        // Replaced as a whole, so it is valid even after a panic.
+        // The value is replaced in a single assignment, so it is valid even after a panic.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

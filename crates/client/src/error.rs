@@ -1,46 +1,46 @@
-//! Errors of the client, with hints how to resolve them.
+//! Client errors, with hints on how to resolve them.
 
 use ottla_codec::DecodeError;
 use ottla_net::{CallError, ConnectError};
 use ottla_types::{ErrorCode, HostPort, NodeId};
 
-/// Why a call of the client failed.
+/// The error of a client call.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// None of the bootstrap addresses can be reached.
-    #[error("no broker can be reached at {}", list(tried))]
+    /// None of the bootstrap addresses is reachable.
+    #[error("no broker is reachable at {}", list(tried))]
     NoBroker {
-        /// The addresses, with the error of each.
+        /// The addresses that were tried, each with its error.
         tried: Vec<(HostPort, Box<Self>)>,
     },
     /// A connection failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The bootstrap address works, but the address that the broker advertises does not:
-    /// `advertised.listeners` is wrong, or meant for another network.
+    /// The bootstrap address is reachable, but the broker's advertised address is not: `advertised.listeners` is wrong,
+    /// or meant for another network.
     #[error(
-        "broker {node} tells its clients to connect to {advertised}, which cannot be reached from \
-         here ({source}), while the bootstrap address {bootstrap} can"
+        "broker {node} advertises {advertised}, which is unreachable from here ({source}), although the \
+         bootstrap address {bootstrap} is reachable"
     )]
     Advertised {
-        /// Id of the broker.
+        /// The broker id.
         node: NodeId,
-        /// What the broker advertises.
+        /// The advertised address.
         advertised: HostPort,
         /// The bootstrap address that the client used.
         bootstrap: HostPort,
-        /// Why the advertised address does not work.
+        /// The error from connecting to the advertised address.
         #[source]
         source: Box<Self>,
     },
-    /// An exchange on a connection failed.
+    /// A request failed on an established connection.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The broker does not support a version of the API that this client supports.
+    /// The broker and this client have no version of the API in common.
     #[error(
-        "{peer} does not offer {api}{}, which this client speaks in versions {} to {}",
-        theirs.map(|(low, high)| format!(" but in versions {low} to {high}")).unwrap_or_default(),
+        "{peer} does not support {api}{}; this client supports versions {} to {}",
+        theirs.map(|(low, high)| format!(" except in versions {low} to {high}")).unwrap_or_default(),
         ours.0,
         ours.1
     )]
@@ -55,45 +55,45 @@ pub enum ClientError {
         theirs: Option<(i16, i16)>,
     },
     /// The broker's response cannot be decoded.
-    #[error("{peer} sent an unreadable answer to {api}: {source}")]
+    #[error("{peer} sent a malformed {api} response: {source}")]
     Malformed {
         /// The broker.
         peer: HostPort,
         /// Name of the API.
         api: &'static str,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
-    /// The broker refused the request.
+    /// The broker rejected the request.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The client cannot log in, or does not trust the broker's answer.
-    #[error("cannot log in at {peer}: {reason}")]
+    /// Authentication failed on the client side, or the client does not trust the broker's response.
+    #[error("failed authentication with {peer}: {reason}")]
     Login {
         /// The broker.
         peer: HostPort,
-        /// What is wrong.
+        /// The reason for the failure.
         reason: String,
     },
     /// Records that were fetched or sent are invalid.
     #[error("{what}: {reason}")]
     Records {
-        /// The records.
+        /// A description of the records.
         what: String,
-        /// What is wrong with them.
+        /// Why the records are invalid.
         reason: String,
     },
-    /// A record of the transaction has failed, so it cannot be committed.
+    /// A record in the transaction failed, so the transaction cannot be committed.
     #[error("the transaction must be aborted: {0}")]
     MustAbort(std::sync::Arc<Self>),
     /// The arguments are invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The call did not succeed before its timeout.
-    #[error("{what} did not succeed in time")]
+    /// The call timed out.
+    #[error("timed out {what}")]
     TimedOut {
-        /// The call.
+        /// The operation, such as `waiting for topic orders`.
         what: String,
         /// The last failure.
         #[source]
@@ -106,9 +106,9 @@ pub enum ClientError {
 pub struct Refusal {
     /// The item: `topic orders`, `group billing`.
     pub what: String,
-    /// Kafka's error.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// The broker's error text, if any.
+    /// The broker's error message, if any.
     pub message: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl Refusal {
         let (code, message) = match ErrorCode::from_code(raw) {
             Some(code) => (code, message),
             None => {
-                let unknown = || format!("error {raw}, which this client does not know");
+                let unknown = || format!("unknown error code {raw}");
                 (ErrorCode::UnknownServerError, message.or_else(|| Some(unknown())))
             }
         };
@@ -145,7 +145,7 @@ impl Refusal {
 }
 
 impl ClientError {
-    /// Kafka's error code, if a broker refused.
+    /// The Kafka error code, if a broker rejected the request.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused(refusal) => Some(refusal.code),
@@ -170,7 +170,7 @@ impl ClientError {
             Self::Call(error) => {
                 !matches!(error, CallError::Encode(_) | CallError::Protocol { .. })
             }
-            // The certificates are the same next time.
+            // A retry would use the same certificates.
             Self::Connect(ConnectError::Insecure { .. }) => false,
             Self::Connect(_) | Self::Advertised { .. } | Self::NoBroker { .. } => true,
             Self::Unsupported { .. }
@@ -183,7 +183,7 @@ impl ClientError {
         }
     }
 
-    /// Whether a broker could not be reached, or did not answer in time.
+    /// Whether a broker was unreachable or did not respond in time.
     pub fn is_connection(&self) -> bool {
         match self {
             Self::NoBroker { .. } | Self::Connect(_) | Self::Advertised { .. } => true,
@@ -199,8 +199,8 @@ impl ClientError {
         }
     }
 
-    /// Whether no broker could be reached, or none answered in time: the same call may succeed when
-    /// one is available again.
+    /// Whether no broker was reachable or responded in time. The same call may succeed once a broker is available
+    /// again.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::TimedOut { last, .. } => last.as_ref().is_none_or(|last| last.is_outage()),
@@ -228,23 +228,25 @@ impl ClientError {
         }
     }
 
-    /// The hint if one side has rejected the other's certificate. rustls's errors are only kept as text.
+    /// Returns a hint if one side rejected the other's certificate. Matches on the message, because rustls errors are
+    /// stored only as strings.
     fn tls_hint(&self) -> Option<&'static str> {
         match self {
             Self::Connect(ConnectError::Insecure { reason, .. })
                 if reason.contains("peer certificate") =>
             {
                 Some(
-                    "This client rejects the broker's certificate. Check ssl.truststore.location, the host name, and \
-                 the CRLs if there are any.",
+                    "This client rejected the broker's certificate. Check ssl.truststore.location, the host \
+                     name, and the CRLs if there are any.",
                 )
             }
             Self::Connect(ConnectError::Insecure { reason: text, .. })
             | Self::Call(CallError::Io { message: text, .. })
-                if text.contains("fatal alert") || text.contains("the peer refuses") =>
+                if text.contains("fatal alert") || text.contains("received fatal alert") =>
             {
                 Some(
-                    "The broker rejects this client's certificate or TLS settings; its log has the reason.",
+                    "The broker rejected this client's certificate or TLS settings; see the broker log for the \
+                     reason.",
                 )
             }
             _ => None,
@@ -261,36 +263,35 @@ impl ClientError {
             }
             _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
             Self::NoBroker { .. } | Self::Connect(_) => Some(
-                "Is the broker running, and is the address right? `ottla dev` starts a throw-away \
-                 broker; -b host:port or OTTLA_BROKERS names another one."
+                "Check that the broker is running and the address is correct. `ottla dev` starts a temporary \
+                 broker; -b host:port or OTTLA_BROKERS selects a different one."
                     .to_owned(),
             ),
             Self::Advertised { advertised, bootstrap, .. } => Some(format!(
-                "Clients use a bootstrap address only to ask for the brokers' own addresses. Set \
-                 `advertised.listeners` in the broker's configuration to an address that its \
-                 clients can reach, for instance advertised.listeners=PLAINTEXT://{bootstrap}, or \
-                 make {advertised} reachable from here."
+                "Clients use a bootstrap address only to discover the brokers' advertised addresses. Set \
+                 `advertised.listeners` in the broker's configuration to an address that clients can reach, for \
+                 example advertised.listeners=PLAINTEXT://{bootstrap}, or make {advertised} reachable from here."
             )),
             Self::Call(CallError::Encode(_)) => None,
             Self::Call(_) => Some(
-                "Is this a Kafka listener without TLS? A TLS listener or another service closes \
-                 such a connection or keeps silent; `ottla doctor` finds out what listens there."
+                "Check that this is a Kafka listener without TLS. A TLS listener or another service closes the \
+                 connection or does not respond; `ottla doctor` detects what is listening at the address."
                     .to_owned(),
             ),
             Self::Unsupported { theirs: None, api: "Metadata", peer, .. } => Some(format!(
-                "{peer} is a controller's listener; name one for clients, which is in `listeners` \
-                 but not in controller.listener.names."
+                "{peer} is a controller listener; use a client listener, which is in `listeners` but not in \
+                 controller.listener.names."
             )),
             Self::Unsupported { theirs: None, .. } => {
-                Some("The broker does not implement it.".to_owned())
+                Some("The broker does not implement this API.".to_owned())
             }
             Self::Refused(refusal) => hint(refusal.code).map(str::to_owned),
             Self::TimedOut { last: Some(last), .. }
                 if last.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
             {
                 Some(
-                    "The broker does not make it by itself (auto.create.topics.enable): `ottla \
-                     topic create` makes one, `ottla topic list` shows those that exist."
+                    "The broker does not create the topic automatically (auto.create.topics.enable). Create it \
+                     with `ottla topic create`, or list the existing topics with `ottla topic list`."
                         .to_owned(),
                 )
             }
@@ -300,64 +301,62 @@ impl ClientError {
     }
 }
 
-/// How to resolve an error of Kafka, if there is a hint.
+/// Returns a hint on how to resolve a Kafka error, if there is one.
 pub fn hint(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
-            "`ottla topic list` shows the topics that exist, `ottla topic create` makes one."
+            "List the existing topics with `ottla topic list`, or create the topic with `ottla topic create`."
         }
         ErrorCode::TopicAlreadyExists => {
-            "`ottla topic describe` shows what it is like, `ottla topic alter` changes it."
+            "Inspect the topic with `ottla topic describe`, or change it with `ottla topic alter`."
         }
         ErrorCode::InvalidTopicException => {
-            "A name has 1 to 249 characters out of letters, digits, '.', '_' and '-', and is \
-             neither '.' nor '..'."
+            "A topic name consists of 1 to 249 letters, digits, '.', '_' and '-', and must not be '.' or '..'."
         }
         ErrorCode::InvalidReplicationFactor => {
-            "There are not that many brokers; `ottla cluster info` shows them."
+            "The replication factor exceeds the number of brokers; `ottla cluster info` lists them."
         }
-        ErrorCode::InvalidPartitions => "The number of partitions can only grow.",
-        ErrorCode::InvalidConfig => "`ottla config explain KEY` shows what a key takes.",
+        ErrorCode::InvalidPartitions => "The number of partitions can only be increased.",
+        ErrorCode::InvalidConfig => "`ottla config explain KEY` shows the valid values of a key.",
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => {
-            "Stop the members of the group first; `ottla group describe` lists them."
+            "Stop the group's members first; `ottla group describe` lists them."
         }
-        ErrorCode::GroupIdNotFound => "`ottla group list` shows the groups that exist.",
+        ErrorCode::GroupIdNotFound => "`ottla group list` shows the existing groups.",
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
             "Send smaller records, or raise the limit: `ottla config alter topic NAME --set \
              max.message.bytes=BYTES`."
         }
         ErrorCode::CoordinatorNotAvailable => {
-            "Groups need the topic __consumer_offsets with a leader. If there are fewer brokers \
-             than offsets.topic.replication.factor (3 by default), it cannot be made; `ottla \
-             doctor` tells."
+            "Groups need the __consumer_offsets topic to have a leader. The topic cannot be created if there \
+             are fewer brokers than offsets.topic.replication.factor (3 by default); `ottla doctor` checks this."
         }
         ErrorCode::LeaderNotAvailable => {
-            "No broker with a replica in sync is running; `ottla topic describe` shows where the \
-             replicas are."
+            "No in-sync replica is online; `ottla topic describe` shows the replica assignment."
         }
         ErrorCode::RequestTimedOut => {
-            "The brokers are slow or a replica is down; `ottla doctor` tells, and --timeout waits \
-             longer."
+            "The brokers are slow or a replica is down. Run `ottla doctor` to check, or raise --timeout."
         }
         ErrorCode::KafkaStorageError => {
             "The broker's disk is full or has failed, or it is out of file descriptors; `ottla doctor` shows which."
         }
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
-            "Fewer replicas are in sync than min.insync.replicas asks for; `ottla topic describe` \
-             shows which."
+            "There are fewer in-sync replicas than min.insync.replicas requires; `ottla topic describe` shows \
+             the ISR."
         }
         ErrorCode::SaslAuthenticationFailed => {
-            "The broker tells clients little of it; its log has the reason."
+            "The broker does not send details to clients; see the broker log for the reason."
         }
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
-        | ErrorCode::ClusterAuthorizationFailed => "The principal needs an ACL that allows it.",
-        ErrorCode::UnsupportedVersion => "The broker does not implement it in this version.",
+        | ErrorCode::ClusterAuthorizationFailed => {
+            "The principal needs an ACL that allows the operation."
+        }
+        ErrorCode::UnsupportedVersion => "The broker does not support this version of the request.",
         ErrorCode::TopicDeletionDisabled => "Set delete.topic.enable=true on the brokers.",
         ErrorCode::OffsetOutOfRange => {
-            "`ottla topic describe --offsets` shows the range that exists."
+            "`ottla topic describe --offsets` shows the valid offset range."
         }
-        ErrorCode::NotController => "The controller moved; try again.",
+        ErrorCode::NotController => "The active controller changed; try again.",
         _ => return None,
     })
 }
@@ -390,7 +389,7 @@ mod tests {
         assert!(refused(None).to_string().ends_with("(TOPIC_ALREADY_EXISTS)"));
         assert_eq!(
             Refusal::check(12_345, None, || "x".to_owned()).unwrap_err().to_string(),
-            "x: error 12345, which this client does not know (UNKNOWN_SERVER_ERROR)"
+            "x: unknown error code 12345 (UNKNOWN_SERVER_ERROR)"
         );
         assert_eq!(Refusal::check(0, None, || "x".to_owned()), Ok(()));
     }
@@ -411,9 +410,8 @@ mod tests {
         };
         assert_eq!(
             error.to_string(),
-            "broker 1 tells its clients to connect to kafka:29092, which cannot be reached from \
-             here (kafka:29092 did not answer within 1000 ms), while the bootstrap address \
-             127.0.0.1:9092 can"
+            "broker 1 advertises kafka:29092, which is unreachable from here (timed out connecting to \
+             kafka:29092 after 1000 ms), although the bootstrap address 127.0.0.1:9092 is reachable"
         );
         let hint = error.hint().unwrap();
         assert!(hint.contains("advertised.listeners=PLAINTEXT://127.0.0.1:9092"), "{hint}");

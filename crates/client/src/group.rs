@@ -1,9 +1,8 @@
 //! A consumer that shares topics with the other members of its group.
 //!
-//! [`GroupConsumer::poll`] sends the heartbeats, so a member that does not poll for the session
-//! timeout is removed. Only offsets of records from earlier polls are committed, so each record is
-//! read at least once. Requests to the coordinator run in [`tasks`], so that polls return in time
-//! even if it does not answer.
+//! [`GroupConsumer::poll`] sends the heartbeats, so a member that does not poll within the session timeout is removed.
+//! Only offsets of records from earlier polls are committed, which gives at-least-once delivery. Coordinator requests
+//! run in [`tasks`], so that polls return on time even if the coordinator does not respond.
 
 mod assign;
 mod classic;
@@ -33,20 +32,22 @@ pub(crate) use member::by_topic;
 use member::{Member, Offsets, Partitions};
 use tasks::Tasks;
 
-/// How the members of a group agree on their partitions.
+/// The rebalance protocol of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupProtocol {
-    /// The classic protocol with the assignor `range`: in a rebalance all members stop.
+    /// The classic protocol with the `range` assignor: all members stop consuming during a rebalance.
     #[default]
     Eager,
-    /// The classic protocol with `cooperative-sticky`: only partitions that move stop (KIP-429).
+    /// The classic protocol with the `cooperative-sticky` assignor: only partitions that change owner are paused
+    /// (KIP-429).
     Cooperative,
-    /// The coordinator assigns, and sets the times of sessions and heartbeats (KIP-848, since Kafka 4.0).
+    /// The coordinator computes the assignment, and sets the session timeout and heartbeat interval (KIP-848, since
+    /// Kafka 4.0).
     Consumer,
 }
 
-/// How far a member has read, for [`Producer::send_offsets`](crate::Producer::send_offsets).
+/// A member's consumed offsets and group metadata, for [`Producer::send_offsets`](crate::Producer::send_offsets).
 #[derive(Clone, Debug)]
 pub struct GroupPosition {
     pub(crate) group: Arc<str>,
@@ -63,13 +64,13 @@ pub struct GroupOptions {
     pub session_timeout: Duration,
     /// How long the coordinator waits for this member in a rebalance.
     pub rebalance_timeout: Duration,
-    /// Interval of heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_interval: Duration,
-    /// Interval of commits; `None` commits only in [`GroupConsumer::commit`].
+    /// The auto-commit interval; with `None`, only [`GroupConsumer::commit`] commits.
     pub commit_interval: Option<Duration>,
-    /// How the members agree.
+    /// The rebalance protocol.
     pub protocol: GroupProtocol,
-    /// Also reads the topics whose whole names match this regular expression, new ones too.
+    /// Also subscribes to all topics, including new ones, whose full name matches this regular expression.
     pub pattern: Option<String>,
 }
 
@@ -93,13 +94,13 @@ pub struct GroupConsumer {
     reset: OffsetSpec,
     member: Arc<Member>,
     stage: Stage,
-    /// The generation or epoch that gave it these partitions. A task may know a later one.
+    /// The generation or member epoch of the current assignment. A task may already have seen a later one.
     generation: i32,
     owned: Partitions,
-    /// Those of them whose committed offsets are not known yet.
+    /// Owned partitions whose committed offsets have not been fetched yet.
     unstarted: Partitions,
     committed: Offsets,
-    /// Offsets of partitions that it has given up, to be committed before the coordinator hears of that.
+    /// Offsets of revoked partitions, to be committed before the revocation is reported to the coordinator.
     unsaved: Offsets,
     basis: Basis,
     topic_ids: TopicIds,
@@ -109,14 +110,14 @@ pub struct GroupConsumer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It has to join. With a cooperative assignor it keeps reading its partitions meanwhile.
+    /// The member must join. With a cooperative assignor it keeps consuming its partitions in the meantime.
     Outside,
     Joining,
     Member,
 }
 
 impl GroupConsumer {
-    /// A member of `group` that reads `topics`; it joins at the first poll. Partitions without a
+    /// Creates a member of `group` that subscribes to `topics`; it joins on the first poll. Partitions without a
     /// committed offset start at `consumer.reset`.
     pub fn new(
         client: Client,
@@ -143,23 +144,23 @@ impl GroupConsumer {
         }
     }
 
-    /// As [`Consumer::stats`].
+    /// See [`Consumer::stats`].
     pub fn stats(&self) -> ConsumerStats {
         self.consumer.stats()
     }
 
-    /// As [`Consumer::lag`], for this member's partitions.
+    /// Like [`Consumer::lag`], for this member's partitions.
     pub fn lag(&self) -> u64 {
         self.consumer.lag()
     }
 
-    /// How many assignments it has got.
+    /// The number of assignments this member has received.
     pub fn rebalances(&self) -> u64 {
         self.rebalances
     }
 
-    /// The offsets after the records returned so far. A poll may give partitions to other members, so a transaction
-    /// must end before the next one.
+    /// The offsets after the records returned so far. A poll may revoke partitions, so a transaction must complete
+    /// before the next poll.
     pub fn position(&self) -> GroupPosition {
         GroupPosition {
             group: Arc::clone(&self.member.coordinator.key),
@@ -169,7 +170,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Moves back to the group's committed offsets, as is needed after an aborted transaction.
+    /// Seeks back to the group's committed offsets, as required after an aborted transaction.
     pub fn rewind_to_committed(&mut self) {
         self.consumer.unassign_all();
         self.committed.clear();
@@ -177,7 +178,7 @@ impl GroupConsumer {
         self.tasks.cancel_lookup();
     }
 
-    /// The partitions of this member with their next offsets.
+    /// This member's partitions with their next offsets.
     pub fn positions(&self) -> impl Iterator<Item = (&str, PartitionIndex, Offset)> {
         self.consumer.positions()
     }
@@ -187,32 +188,31 @@ impl GroupConsumer {
         self.reads() && self.consumer.is_at_end()
     }
 
-    /// As [`Consumer::ends`], for this member's partitions.
+    /// Like [`Consumer::ends`], for this member's partitions.
     ///
     /// # Errors
-    /// As [`Consumer::ends`].
+    /// See [`Consumer::ends`].
     pub async fn ends(&self) -> Result<Ends, ClientError> {
         self.consumer.ends().await
     }
 
-    /// As [`Consumer::is_past`]; false while this client is not a member.
+    /// Like [`Consumer::is_past`]; false while this client is not a member.
     pub fn is_past(&self, ends: &Ends) -> bool {
         self.reads() && self.consumer.is_past(ends)
     }
 
-    /// As [`Consumer::hindered`], for this member's partitions.
+    /// Like [`Consumer::hindered`], for this member's partitions.
     pub fn hindered(&self) -> Option<Waiting> {
         self.consumer.hindered()
     }
 
-    /// Reads records as [`Consumer::poll`] does, and maintains the membership. The records of the
-    /// previous call count as processed, so their offsets may be committed. Returns without
-    /// records when the assignment has changed.
+    /// Reads records like [`Consumer::poll`], and maintains the group membership. The records from the previous call
+    /// are considered processed, so their offsets may be committed. Returns no records if the assignment has changed.
     ///
     /// # Errors
-    /// When the group refuses this member, its coordinator is not found in time
-    /// ([`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout)), or as
-    /// [`Consumer::poll`]. The next call starts again.
+    /// Fails if the group rejects this member, the coordinator is not found in time
+    /// ([`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout)), or [`Consumer::poll`] fails. The next call
+    /// starts over.
     pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + patience;
         let before = self.rebalances;
@@ -238,8 +238,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Moves back to a record that was returned but not processed, so that its offset is not
-    /// committed.
+    /// Seeks back to a record that was returned but not processed, so that its offset is not committed.
     pub fn rewind(&mut self, topic: &str, partition: PartitionIndex, to: Offset) {
         let has =
             |(name, index, next): (&str, _, _)| name == topic && index == partition && to < next;
@@ -249,18 +248,17 @@ impl GroupConsumer {
     }
 
     /// Commits the offsets of all records returned so far. Retries until
-    /// [`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout), even while no broker can
-    /// be reached.
+    /// [`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout), even while no broker is reachable.
     ///
     /// # Errors
-    /// When the coordinator refuses, or does not answer in time; a rebalance is not an error.
+    /// Fails if the coordinator rejects the commit or does not respond in time. A rebalance is not an error.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let member = Arc::clone(&self.member);
         let what = format!("committing the offsets of group {}", member.coordinator.key);
         let passing = Passing { missing: false, outage: true };
         let mut tries = Tries::new(&member.coordinator.client, &what, passing);
         loop {
-            // The running commit has older offsets, which must not be written after these.
+            // The in-flight commit has older offsets, which must not overwrite these.
             self.tasks.cancel_commit();
             tries.run(self.finish_join()).await?;
             let mut offsets = self.uncommitted();
@@ -273,7 +271,7 @@ impl GroupConsumer {
                 return Ok(());
             };
             match &error {
-                // A heartbeat that was under way has brought a new epoch.
+                // A concurrent heartbeat has bumped the member epoch.
                 ClientError::Refused(it) if it.code == ErrorCode::StaleMemberEpoch => {
                     tries.after(error, true).await?
                 }
@@ -283,7 +281,7 @@ impl GroupConsumer {
         }
     }
 
-    /// The coordinator takes no offsets from a member that is joining.
+    /// Waits for a join in progress, because the coordinator rejects commits from a joining member.
     async fn finish_join(&mut self) -> Result<(), ClientError> {
         while self.stage == Stage::Joining
             && !self.uncommitted().is_empty()
@@ -294,17 +292,16 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits and leaves the group, so that the other members need not wait for the session to
-    /// end.
+    /// Commits and leaves the group, so that the other members need not wait for the session timeout.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// See [`Self::commit`].
     pub async fn leave(mut self) -> Result<(), ClientError> {
         let committed = match self.member.options.commit_interval {
             Some(_) => self.commit().await,
             None => Ok(()),
         };
-        // No task may join again from here on.
+        // No task may rejoin the group from here on.
         self.tasks.shutdown().await;
         if committed.is_ok() && !self.member.known().id.is_empty() {
             let leave = async {
@@ -313,7 +310,7 @@ impl GroupConsumer {
                     _ => classic::leave(&self.member).await,
                 }
             };
-            // If the coordinator cannot be reached, it removes the member when the session ends.
+            // If the coordinator is unreachable, it removes the member when the session expires.
             let _ = tokio::time::timeout(LEAVE_MAX, leave).await;
         }
         committed
@@ -324,7 +321,7 @@ impl GroupConsumer {
         self.stage == Stage::Member && self.unstarted.is_empty()
     }
 
-    /// Offsets that were read and not committed.
+    /// Offsets that were consumed but not committed.
     fn uncommitted(&self) -> Offsets {
         let positions =
             self.consumer.positions().map(|(topic, index, next)| ((topic.to_owned(), index), next));
@@ -332,5 +329,5 @@ impl GroupConsumer {
     }
 }
 
-/// Timeout for telling the coordinator that a member leaves.
+/// Timeout of the request to leave the group.
 const LEAVE_MAX: Duration = Duration::from_secs(5);

@@ -1,9 +1,8 @@
 //! Kafka client: connections, admin calls, producer and consumer.
 //!
-//! [`Client`] gets to know a cluster through a bootstrap address, and keeps one [`Connection`] to
-//! each broker, with the API versions negotiated for it. [`Admin`] has the administrative calls,
-//! [`Producer`] and [`Consumer`] write and read records, [`GroupConsumer`] reads as a member of
-//! a group, and [`ShareConsumer`] takes records from a queue.
+//! [`Client`] discovers a cluster through a bootstrap address, and keeps one [`Connection`] to each broker, with the
+//! negotiated API versions. [`Admin`] provides the admin calls, [`Producer`] and [`Consumer`] write and read records,
+//! [`GroupConsumer`] reads as a member of a consumer group, and [`ShareConsumer`] as a member of a share group.
 //!
 //! Errors contain the request, the cause and a hint; see [`ClientError`].
 

@@ -1,4 +1,4 @@
-//! Proves to a broker who the client is, by SASL.
+//! Client-side SASL authentication.
 
 mod kerberos;
 
@@ -20,78 +20,78 @@ use crate::tokens::{AccessTokens, Lookup, now};
 
 pub use kerberos::KerberosLogin;
 
-/// How a client proves who it is.
+/// A SASL mechanism with the client's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Login {
     /// PLAIN: the password itself is sent, so the connection should be encrypted.
     Plain {
-        /// Name of the user.
+        /// The user name.
         user: String,
-        /// Its password.
+        /// The password.
         password: Secret,
     },
     /// SCRAM: both sides prove that they know the password.
     Scram {
         /// SCRAM-SHA-256 or SCRAM-SHA-512.
         mechanism: ScramMechanism,
-        /// Name of the user, or id of a delegation token.
+        /// The user name, or the id of a delegation token.
         user: String,
-        /// Its password, or the token's HMAC.
+        /// The password, or the token's HMAC.
         password: Secret,
-        /// Whether it is a delegation token.
+        /// Whether the credentials are a delegation token.
         is_token: bool,
     },
-    /// OAUTHBEARER with a token without a signature, for tests.
+    /// OAUTHBEARER with an unsigned token, for tests.
     UnsecuredToken(JaasModule),
-    /// GSSAPI: the client shows a ticket of Kerberos.
+    /// GSSAPI: the client presents a Kerberos ticket.
     Kerberos(KerberosLogin),
-    /// OAUTHBEARER with tokens of an identity provider.
+    /// OAUTHBEARER with tokens from an identity provider.
     Tokens(AccessTokens),
 }
 
-/// Why `sasl.mechanism` and `sasl.jaas.config` are no [`Login`].
+/// An error in building a [`Login`] from `sasl.mechanism` and `sasl.jaas.config`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginError {
-    /// The text cannot be read.
-    #[error("sasl.jaas.config cannot be read: {0}")]
+    /// The JAAS configuration is malformed.
+    #[error("failed to parse sasl.jaas.config: {0}")]
     Jaas(#[from] JaasError),
     /// An option is missing.
-    #[error("sasl.jaas.config has no {0}")]
+    #[error("sasl.jaas.config is missing {0}")]
     Missing(&'static str),
-    /// There is no such mechanism, or not in this client.
+    /// The mechanism is unknown, or not supported by this client.
     #[error(
-        "sasl.mechanism {0} is not supported: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI are"
+        "sasl.mechanism {0} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
     )]
     Mechanism(String),
-    /// A setting of OAUTHBEARER is missing.
-    #[error("OAUTHBEARER needs {0}, which is not set")]
+    /// An OAUTHBEARER setting is missing.
+    #[error("OAUTHBEARER requires {0}, which is not set")]
     NotSet(&'static str),
-    /// A setting is no number.
-    #[error("{0} is no number that can be used")]
+    /// A setting is not a valid number.
+    #[error("{0} is not a valid number")]
     Number(&'static str),
-    /// The address of the identity provider cannot be used.
+    /// The identity provider's URL is invalid.
     #[error(transparent)]
     Url(#[from] InvalidUrl),
-    /// The certificates for the identity provider cannot be used.
-    #[error("sasl.jaas.config has certificates that cannot be used: {0}")]
+    /// The TLS settings for the identity provider are invalid.
+    #[error("invalid TLS settings in sasl.jaas.config: {0}")]
     Provider(String),
-    /// A setting needs something that this client does not have.
+    /// A setting has a value that this client does not support.
     #[error("{key} is {value}, which is not supported")]
     Unsupported {
-        /// The setting.
+        /// The setting's key.
         key: &'static str,
-        /// Its value.
+        /// The setting's value.
         value: String,
     },
 }
 
 impl Login {
-    /// Reads Kafka's `sasl.mechanism` and `sasl.jaas.config`.
+    /// Parses Kafka's `sasl.mechanism` and `sasl.jaas.config`.
     ///
     /// # Errors
-    /// The mechanism is unknown, or the text lacks something.
+    /// Fails if the mechanism is unknown, or the JAAS configuration is malformed or incomplete.
     pub fn from_jaas(mechanism: &str, jaas: &str) -> Result<Self, LoginError> {
         Self::read(mechanism, jaas, None)
     }
@@ -116,11 +116,11 @@ impl Login {
         }
     }
 
-    /// As [`Self::from_jaas`], with what Kafka's clients read beside it: `sasl.oauthbearer.*`, `sasl.login.*` and
-    /// `sasl.kerberos.service.name`. `setting` returns texts that are not blank.
+    /// Like [`Self::from_jaas`], but also reads the related settings of Kafka clients: `sasl.oauthbearer.*`,
+    /// `sasl.login.*` and `sasl.kerberos.service.name`. `setting` must return only non-blank values.
     ///
     /// # Errors
-    /// As [`Self::from_jaas`]; also if one of these settings cannot be used.
+    /// See [`Self::from_jaas`]. Also fails if one of these settings is invalid.
     pub fn from_settings<'a>(
         mechanism: &str,
         jaas: &str,
@@ -145,7 +145,8 @@ impl Login {
     }
 }
 
-/// Whether tokens come from an identity provider: if its address is set, or Kafka's class for that.
+/// Whether tokens come from an identity provider: true if its URL or Kafka's login callback handler class is
+/// configured.
 fn asks_provider(setting: Lookup<'_, '_>) -> Result<bool, LoginError> {
     let class_of = |key: &'static str| setting(key).map(|class| (key, class));
     let unsupported =
@@ -176,30 +177,31 @@ fn asks_provider(setting: Lookup<'_, '_>) -> Result<bool, LoginError> {
     }
 }
 
-/// State between two messages of the broker.
+/// The state of the SASL exchange between two broker responses.
 enum Exchange {
-    /// The broker's answer ends the exchange.
+    /// The last message was sent; the broker's response ends the exchange.
     Sent,
     Scram(ScramClient),
     Verify(ScramVerifier),
     Ticket(Box<kerberos::Conversation>),
 }
 
-/// Logs in on a new connection; returns for how long the broker lets the client stay.
+/// Authenticates a new connection; returns the session lifetime, if the broker limits it.
 pub(crate) async fn log_in(
     connection: &Connection,
     login: &Login,
 ) -> Result<Option<Duration>, ClientError> {
     let failed = |reason: String| ClientError::Login { peer: connection.address().clone(), reason };
-    // First, because a provider may take longer than the broker waits for the next message.
+    // Build the first message before the handshake, because an identity provider may take longer than the broker waits
+    // for the next message.
     let (mut message, mut exchange) =
         begin(login, &connection.address().host.to_string()).await.map_err(failed)?;
-    let what = || format!("the login at {}", connection.address());
+    let what = || format!("authentication with {}", connection.address());
     let mechanism = Str::from_static(login.mechanism());
     let answer = connection.send(&SaslHandshakeRequest { mechanism }).await?;
     let offered = || {
         let names: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
-        format!("{}: it offers {}, not {}", what(), names.join(", "), login.mechanism())
+        format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
     };
     Refusal::check(answer.error_code, None, offered)?;
     loop {
@@ -211,7 +213,7 @@ pub(crate) async fn log_in(
         let wrong = |error: ScramError| failed(error.to_string());
         match exchange {
             Exchange::Sent if answer.auth_bytes.is_empty() => return Ok(life),
-            // The broker has said why it refuses the token, and now wants that confirmed.
+            // The broker has sent its reason for rejecting the token, and expects an acknowledgement.
             Exchange::Sent => (message, exchange) = (vec![1], Exchange::Sent),
             Exchange::Verify(verifier) => {
                 verifier.verify(&answer.auth_bytes).map_err(wrong)?;
@@ -231,7 +233,7 @@ pub(crate) async fn log_in(
     }
 }
 
-/// The first message to the broker at this host, or why there is none.
+/// Builds the first SASL message for the broker at `host`, or returns the reason for the failure.
 async fn begin(login: &Login, host: &str) -> Result<(Vec<u8>, Exchange), String> {
     Ok(match login {
         Login::Plain { user, password } => {
@@ -283,7 +285,7 @@ mod tests {
         };
         assert_eq!(
             error("PLAIN", "x required username=\"a\";"),
-            "sasl.jaas.config has no password"
+            "sasl.jaas.config is missing password"
         );
         assert!(error("X-509", "x required;").starts_with("sasl.mechanism X-509 is not supported"));
     }

@@ -1,4 +1,4 @@
-//! Metadata of a cluster: brokers, topics, leaders.
+//! Cluster metadata: brokers, topics, leaders.
 
 use ottla_codec::Str;
 use ottla_protocol::{MetadataResponse, metadata_response};
@@ -6,11 +6,11 @@ use ottla_types::{HostPort, LeaderEpoch, NodeId, PartitionIndex, Uuid};
 
 use crate::error::Refusal;
 
-/// A response to Metadata.
+/// A Metadata response.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterMetadata {
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: Option<String>,
     /// The broker that handles controller requests. With KRaft it may be any broker.
     pub controller: Option<NodeId>,
@@ -24,13 +24,13 @@ pub struct ClusterMetadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Node {
-    /// Its id.
+    /// The node id.
     pub id: NodeId,
-    /// Its advertised address.
+    /// The advertised address.
     pub address: HostPort,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Whether it is fenced; only known from DescribeCluster.
+    /// Whether the broker is fenced; only DescribeCluster reports this.
     pub fenced: bool,
 }
 
@@ -38,15 +38,15 @@ pub struct Node {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct TopicMetadata {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero from brokers older than 2.8.
+    /// The topic id; zero from brokers older than 2.8.
     pub id: Uuid,
-    /// Why there is no metadata about it.
+    /// The error, if the broker returned no metadata for the topic.
     pub error: Option<Refusal>,
-    /// Whether it is an internal topic.
+    /// Whether this is an internal topic.
     pub internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionMetadata>,
 }
 
@@ -54,15 +54,15 @@ pub struct TopicMetadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionMetadata {
-    /// Its number.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// Its leader.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Epoch of that leader.
+    /// The leader epoch.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Brokers with a replica; the first one is the preferred leader.
     pub replicas: Vec<NodeId>,
-    /// Replicas that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// Replicas on a broker or disk that is down.
     pub offline: Vec<NodeId>,

@@ -1,11 +1,11 @@
-//! Selects the partition of a record in the same way as Kafka's Java client, so that records with
-//! the same key from different producers are in the same partition.
+//! Selects a record's partition in the same way as Kafka's Java client, so that different producers send the same key
+//! to the same partition.
 
 use ottla_types::{PartitionIndex, murmur2};
 
-/// Partition of a key: murmur2 of its bytes, as in Java's default partitioner.
+/// The partition for a key: the murmur2 hash of its bytes, as in Java's default partitioner.
 ///
-/// `partitions` should not be zero; the result is partition 0 then.
+/// `partitions` should not be zero; if it is, the result is partition 0.
 pub fn partition_for_key(key: &[u8], partitions: u32) -> PartitionIndex {
     PartitionIndex(to_positive(murmur2(key)).checked_rem(partitions).unwrap_or(0))
 }
@@ -21,8 +21,7 @@ mod tests {
 
     #[test]
     fn keys_land_where_javas_client_puts_them() {
-        // Utils.toPositive(Utils.murmur2(key)) % 12 of kafka-clients 4.3.1; the hashes are those
-        // of Kafka's UtilsTest.
+        // Utils.toPositive(Utils.murmur2(key)) % 12 in kafka-clients 4.3.1; the hashes are from Kafka's UtilsTest.
         for (key, hash) in [("21", -973_932_308_i32), ("foobar", -790_332_482)] {
             let expected = to_positive(hash) % 12;
             assert_eq!(partition_for_key(key.as_bytes(), 12), PartitionIndex(expected), "{key}");

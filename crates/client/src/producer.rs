@@ -1,7 +1,7 @@
-//! A producer, which collects the records of each partition in batches and sends them in order.
+//! A producer, which accumulates each partition's records in batches and sends them in order.
 //!
-//! The caller's task writes a record straight into its batch; one more task ([`sender`]) sends the batches. Producers
-//! are idempotent by default: a batch that is sent again after a lost response is written only once (KIP-98).
+//! The caller's task appends a record directly to its batch; a background task ([`sender`]) sends the batches.
+//! Producers are idempotent by default: a batch that is retried after a lost response is written only once (KIP-98).
 
 mod batch;
 mod lane;
@@ -34,27 +34,27 @@ pub use values::{
     Acknowledged, Acks, Delivery, OutgoingRecord, ProducerOptions, ProducerStats, Receipt,
 };
 
-/// Sends records. Dropping it drops records that were not sent; see [`Producer::close`].
+/// Sends records. Dropping the producer discards unsent records; see [`Producer::close`].
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
     routes: Vec<Route>,
     route_of: HashMap<Arc<str>, usize>,
     last_route: usize,
-    /// Bytes since the sender last had a turn on this thread.
+    /// Bytes appended since the caller's task last yielded to the sender.
     unyielded: usize,
-    /// Whether the last record has filled the buffer.
+    /// Whether the last record filled the buffer.
     is_full: bool,
     transaction: Transaction,
     sender: JoinSet<()>,
 }
 
-/// The partitions of a topic.
+/// Maps a topic's partitions to their queues.
 #[derive(Debug)]
 struct Route {
     name: Arc<str>,
     known: Arc<TopicMetadata>,
-    /// The lane of each partition that has had a record.
+    /// The queue index of each partition that has received a record.
     lanes: Vec<Option<usize>>,
     /// Records without a key go to this partition until its batch is full or sent (KIP-480).
     sticky: usize,
@@ -68,31 +68,32 @@ struct Shared {
     state: Mutex<State>,
     /// Wakes the sender.
     work: Notify,
-    /// Wakes the program when batches have results.
+    /// Wakes the application's task when batches complete.
     progress: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     lanes: Vec<Lane>,
-    /// The lanes that have batches.
+    /// The indexes of the queues that contain batches.
     active: BTreeSet<usize>,
     ledger: Ledger,
-    /// The program waits until the buffer holds at most so many bytes, so batches do not linger.
+    /// Set while the application waits for the buffer to drain to this many bytes; batches then do not linger.
     awaited: Option<usize>,
-    /// Topics whose metadata is too old.
+    /// Topics whose metadata must be refreshed.
     outdated: Vec<Arc<str>>,
-    /// Whether the producer itself tells the coordinator about its partitions, as before KIP-890.
+    /// Whether the producer itself adds partitions to the transaction (AddPartitionsToTxn), as before KIP-890.
     enlists: bool,
 }
 
 impl Producer {
-    /// A producer for a cluster. Without [`Acks::All`] the option `idempotent` is ignored.
+    /// Creates a producer. The `idempotent` option is ignored without [`Acks::All`].
     pub fn new(client: Client, options: ProducerOptions) -> Self {
         Self::with_receipts(client, options, |_| {})
     }
 
-    /// As [`Self::new`]; `receipts` gets the result of each batch. No batch is sent while it runs.
+    /// Like [`Self::new`], with a callback that receives the result of each batch. No batch is sent while `receipts`
+    /// runs.
     pub fn with_receipts(
         client: Client,
         mut options: ProducerOptions,
@@ -127,11 +128,11 @@ impl Producer {
         }
     }
 
-    /// Queues a record; waits while the buffer is full. Returns a future for the record's result. A cancelled call has
-    /// queued nothing.
+    /// Queues a record, waiting while the buffer is full. Returns a future for the record's result. A cancelled call
+    /// queues nothing.
     ///
     /// # Errors
-    /// When the topic or partition does not exist, or a transaction cannot begin.
+    /// Fails if the topic or partition does not exist, or a transaction cannot begin.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -153,11 +154,11 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// As [`Self::send`], without an allocation for the record. `tag` is any number; it comes back in the [`Receipt`] of
-    /// the record's batch ([`Self::with_receipts`]).
+    /// Like [`Self::send`], without a per-record allocation. `tag` is an arbitrary number that is returned in the
+    /// [`Receipt`] of the record's batch ([`Self::with_receipts`]).
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// See [`Self::send`].
     pub async fn push(
         &mut self,
         topic: &str,
@@ -171,32 +172,33 @@ impl Producer {
         self.append(partition, record, tag, None)
     }
 
-    /// Does now what the first record of a topic would wait for: metadata, connections, the producer's id.
+    /// Obtains in advance what a topic's first record would otherwise wait for: metadata, connections and the producer
+    /// id.
     ///
     /// # Errors
-    /// When the topic does not exist, or no broker gives an id.
+    /// Fails if the topic does not exist or no broker assigns a producer id.
     pub async fn prepare(&mut self, topic: &str) -> Result<(), ClientError> {
         self.choose_route(topic).await?;
         let known = self.shared.client.shared_topic(topic, false).await?;
         for leader in known.partitions.iter().filter_map(|one| one.leader).collect::<BTreeSet<_>>()
         {
-            // A leader that is away is waited for when there are records for it.
+            // Ignore an unreachable leader here; the sender retries once there are records for it.
             let _ = self.shared.client.node(leader).await;
         }
         self.identify().await
     }
 
-    /// Sends the queued records at once, and waits until all have their results.
+    /// Sends the queued records immediately, and waits until all of them have completed.
     pub async fn flush(&mut self) {
         self.drain_to(0).await;
     }
 
-    /// Sends the queued records, waits for the responses, and ends. An open transaction stays open.
+    /// Flushes the queued records and closes the producer. An open transaction stays open.
     pub async fn close(mut self) {
         self.flush().await;
     }
 
-    /// What it has done so far.
+    /// Returns the producer's statistics.
     pub fn stats(&self) -> ProducerStats {
         self.shared.state().ledger.stats
     }
@@ -211,12 +213,12 @@ impl Producer {
 
     async fn get_ready(&mut self, topic: &str) -> Result<(), ClientError> {
         if YIELD_BYTES <= self.unyielded {
-            // The runtime keeps a task that this one has woken for the same thread.
+            // Tokio schedules a woken task on the waker's thread, so the sender runs only if this task yields.
             tokio::task::yield_now().await;
             self.unyielded = 0;
         }
         if self.is_full {
-            // Waking up for each batch would cost more than filling it.
+            // Wait for 1/16 of the buffer: waking up for each batch would cost more than filling it.
             self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
             self.is_full = false;
         }
@@ -224,7 +226,7 @@ impl Producer {
         self.open_transaction().await
     }
 
-    /// Waits until the buffer holds at most so many bytes. The delivery timeout bounds the wait.
+    /// Waits until the buffer holds at most `bytes`. The delivery timeout bounds the wait.
     async fn drain_to(&mut self, bytes: usize) {
         while !self.sender.is_empty() {
             {
@@ -279,7 +281,7 @@ impl Producer {
         waiter: Option<Waiter>,
     ) -> Result<(), ClientError> {
         let shared = &*self.shared;
-        let route = self.routes.get_mut(self.last_route).expect("a route was chosen");
+        let route = self.routes.get_mut(self.last_route).expect("a route was selected");
         let bytes = record.encoded_len(0, 0) + DELTAS_MAX;
         let mut state = shared.state();
         let chosen = route.chosen(partition, record);
@@ -307,14 +309,14 @@ impl Producer {
 }
 
 impl Route {
-    /// The partition that the record or its key names.
+    /// The record's explicit partition, or the partition for its key.
     fn chosen(&self, partition: Option<PartitionIndex>, record: &NewRecord<'_>) -> Option<usize> {
         let count = u32::try_from(self.known.partitions.len()).unwrap_or(u32::MAX);
         let index = partition.or_else(|| record.key.map(|key| partition_for_key(key, count)));
         index.map(|index| index.0 as usize)
     }
 
-    /// Takes what the client knows now. That is done once for each batch, and waits for nothing.
+    /// Updates the route from the client's cached metadata. Called once per batch; never waits.
     fn refresh(&mut self, client: &Client, state: &mut State) {
         match client.known_topic(&self.name) {
             Some((known, is_old)) => {
@@ -326,7 +328,7 @@ impl Route {
         }
     }
 
-    /// Chooses the next partition that has a leader.
+    /// Advances the sticky partition to the next partition that has a leader.
     fn move_on(&mut self) -> usize {
         let all = &self.known.partitions;
         let mut places = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
@@ -363,7 +365,7 @@ impl Route {
         state.active.insert(number);
         let lane = state.lane(number);
         if options.acks == Acks::None {
-            // No answer tells such a producer that the leader has changed.
+            // With acks=0, no response reports a leader change.
             lane.leader = partition.leader;
         }
         if !lane.has_room(bytes) {
@@ -375,10 +377,10 @@ impl Route {
 
 impl State {
     fn lane(&mut self, number: usize) -> &mut Lane {
-        self.lanes.get_mut(number).expect("lanes are never removed")
+        self.lanes.get_mut(number).expect("partition queues are never removed")
     }
 
-    /// Visits the lanes that have batches.
+    /// Visits the queues that contain batches.
     fn each_active(&mut self, mut visit: impl FnMut(usize, &mut Lane, &mut Ledger)) {
         self.active.retain(|number| {
             let Some(lane) = self.lanes.get_mut(*number).filter(|lane| !lane.is_empty()) else {
@@ -392,7 +394,7 @@ impl State {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic of the sender reaches the program when that next waits for it.
+        // A panic in the sender is propagated when the application next waits for the sender.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -408,9 +410,9 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// A leader recognises so many of a producer's last batches.
+/// The number of recent batches per producer that a leader keeps for duplicate detection.
 const REMEMBERED_BATCHES: usize = 5;
-/// What the offset and the time of a record usually add to its size in a batch, at most, in bytes.
+/// The usual upper bound on the bytes that the offset and timestamp deltas add to a record in a batch.
 const DELTAS_MAX: usize = 4;
-/// A caller that never has to wait lets other tasks run after so many bytes.
+/// A caller that never has to wait yields to other tasks after this many bytes.
 const YIELD_BYTES: usize = 128 << 10;

@@ -1,4 +1,4 @@
-//! Connects to any broker or to a specific one, and handles brokers that do not answer.
+//! Connects to any broker or to a specific one, and handles unresponsive brokers.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,22 +12,23 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 
-/// Purpose of a connection.
+/// Whether a connection is shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// Shared by all users of the client.
     Any,
-    /// A new one for the caller alone. Fetch and JoinGroup wait at the broker, and hold up later responses.
+    /// A new connection for the caller alone. Fetch and JoinGroup requests wait on the broker, and would block later
+    /// responses.
     Waiting,
 }
 
 impl Client {
-    /// A connection to any broker: the last one used, or else the first that answers of all known
-    /// brokers and bootstrap addresses (KIP-899). If an address does not answer within a second,
-    /// the next one is tried too.
+    /// Returns a connection to any broker: the last one used, or else the first to respond among the known brokers and
+    /// the bootstrap addresses (KIP-899). If an address does not respond within a second, the next one is tried in
+    /// parallel.
     ///
     /// # Errors
-    /// [`ClientError::NoBroker`] when no address answers.
+    /// Returns [`ClientError::NoBroker`] if no address responds.
     pub async fn bootstrap(&self) -> Result<Connection, ClientError> {
         if let Some(open) = self.state().bootstrap.clone().filter(|open| !open.is_closed()) {
             return Ok(open);
@@ -67,7 +68,7 @@ impl Client {
             Err(errors) => errors,
         };
         let tried: Vec<_> = candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
-        // If the only address answers but not as a Kafka listener, return that error itself.
+        // If the only address accepts the connection but is not a Kafka listener, return that error directly.
         match <[_; 1]>::try_from(tried) {
             Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
             Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
@@ -104,12 +105,12 @@ impl Client {
         Ok(opened)
     }
 
-    /// A connection to a broker, at its advertised address.
+    /// Returns a connection to a broker at its advertised address.
     ///
     /// # Errors
-    /// [`ClientError::Advertised`] when that address cannot be reached but a bootstrap address can.
-    /// [`ClientError::Connect`] when another broker's advertised address can, because then this
-    /// broker is down.
+    /// Returns [`ClientError::Advertised`] if that address is unreachable but a bootstrap address is reachable. Returns
+    /// [`ClientError::Connect`] if another broker's advertised address is reachable, which means that this broker is
+    /// down.
     pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
         self.node_for(id, Purpose::Any).await
     }
@@ -154,8 +155,7 @@ impl Client {
         Ok(connection)
     }
 
-    /// The error for a broker that cannot be reached: it is down, or its advertised address is
-    /// wrong.
+    /// Builds the error for an unreachable broker: either it is down, or its advertised address is wrong.
     async fn not_where_it_says(
         &self,
         node: NodeId,
@@ -163,8 +163,7 @@ impl Client {
         source: ClientError,
     ) -> ClientError {
         {
-            // The broker may have moved, or another one may be the leader now; the next call
-            // fetches new metadata.
+            // The broker's address or the leaders may have changed; the next call fetches new metadata.
             let mut state = self.state();
             state.addresses.remove(&node);
             state.topics.clear();
@@ -177,7 +176,7 @@ impl Client {
         let bootstrap_is = |address: &HostPort| {
             address == bootstrap.address() || *address == HostPort::from(bootstrap.peer())
         };
-        // Other brokers can be reached at their advertised addresses, so this one is down.
+        // If other brokers are reachable at their advertised addresses, this one is down.
         let others_are_right = state.advertised_works || state.addresses.values().any(bootstrap_is);
         if others_are_right || bootstrap_is(&advertised) {
             return source;
@@ -189,17 +188,17 @@ impl Client {
     /// Sends a request that any broker can handle.
     ///
     /// # Errors
-    /// As [`Self::bootstrap`].
+    /// See [`Self::bootstrap`].
     pub async fn any<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
         self.bootstrap().await?.send(request).await
     }
 }
 
-/// Returns the first success of several attempts. The next one starts when an earlier one has
-/// failed or after `share`; running ones continue.
+/// Returns the first successful result of several attempts. The next attempt starts when an earlier one fails or after
+/// `stagger`; running attempts continue.
 ///
 /// # Errors
-/// When all attempts have failed: their errors, in order.
+/// Returns the errors of all attempts, in order, if none succeeds.
 pub(crate) async fn first_of<T, F>(tries: Vec<F>, share: Duration) -> Result<T, Vec<ClientError>>
 where
     T: Send + 'static,
@@ -215,7 +214,7 @@ where
             running.spawn(async move { (place, one.await) });
         }
         let share = if last { FOREVER } else { share };
-        // After `share` the attempt continues, and the next one starts.
+        // After `stagger`, the next attempt starts while this one continues.
         match tokio::time::timeout(share, running.join_next()).await {
             Err(_) | Ok(Some(Err(_))) => {}
             Ok(Some(Ok((_, Ok(won))))) => return Ok(won),
@@ -229,9 +228,9 @@ where
 
 /// Longer than any attempt, each of which has its own timeout.
 const FOREVER: Duration = Duration::from_secs(86_400);
-/// Pause between two attempts to connect to a node that is starting.
+/// Backoff between attempts to connect to a node that is starting.
 const START_PAUSE: Duration = Duration::from_millis(100);
-/// If a broker has not answered after this time, the next one is tried too.
+/// If a broker has not responded after this time, the next one is tried in parallel.
 const NEXT_BROKER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -240,7 +239,7 @@ mod tests {
 
     type Tried = Result<&'static str, ClientError>;
 
-    /// Ends after some milliseconds, with a success or a failure of this name.
+    /// Returns `outcome` after `millis` milliseconds.
     async fn after(millis: u64, ends: Result<&'static str, &'static str>) -> Tried {
         tokio::time::sleep_until(Instant::now() + Duration::from_millis(millis)).await;
         ends.map_err(|error| ClientError::Invalid(error.to_owned()))

@@ -1,4 +1,4 @@
-//! Encryption and login of a client, from the keys that Kafka's clients have.
+//! A client's TLS and SASL settings, read from Kafka's client properties.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,32 +12,30 @@ use ottla_types::Secret;
 use crate::connection::ConnectionOptions;
 use crate::login::{Login, LoginError};
 
-/// How connections are protected.
+/// The TLS and SASL settings of connections.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Security {
-    /// Certificates; `None` for connections without encryption.
+    /// The TLS settings; `None` for plaintext connections.
     pub tls: Option<Arc<ClientTls>>,
-    /// How the client proves who it is.
+    /// The SASL authentication settings.
     pub login: Option<Login>,
 }
 
-/// Why a client's security settings cannot be used.
+/// An error in a client's security settings.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecurityError {
-    /// There is no such protocol.
-    #[error(
-        "security.protocol {0} is unknown: PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL are known"
-    )]
+    /// The security protocol is unknown.
+    #[error("unknown security.protocol {0}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
     Protocol(String),
-    /// SASL needs this key.
-    #[error("security.protocol needs {0}, which is not set")]
+    /// A key that SASL requires is not set.
+    #[error("security.protocol requires {0}, which is not set")]
     Missing(&'static str),
-    /// The login cannot be read.
+    /// The SASL settings are invalid.
     #[error(transparent)]
     Login(#[from] LoginError),
-    /// The certificates cannot be used.
+    /// The TLS settings are invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
@@ -69,27 +67,27 @@ impl Security {
         Ok(Self { tls: tls.transpose()?, login: login.transpose()? })
     }
 
-    /// Applies it to the options of connections.
+    /// Applies these settings to connection options.
     pub fn apply(&self, options: &mut ConnectionOptions) {
         options.outbound.tls.clone_from(&self.tls);
         options.login.clone_from(&self.login);
     }
 }
 
-/// An identity provider's document. Certificates for `https` are options `ssl.*` of the login module, as in Kafka; without
-/// them those of the system are trusted.
+/// Returns the endpoint for an identity provider's URL. As in Kafka, the login module's `ssl.*` options configure
+/// `https`; without them the system trust store is used.
 ///
 /// # Errors
-/// The URL or a certificate cannot be used.
+/// Fails if the URL or a certificate is invalid.
 pub fn identity_provider(url: &str, module: Option<&JaasModule>) -> Result<Endpoint, LoginError> {
     identity_provider_with_crls(url, module, false)
 }
 
-/// As [`identity_provider`]. With `fetches_crls` the server's certificate is checked against the CRLs that it names, whatever
-/// the module says.
+/// Like [`identity_provider`]. With `fetches_crls`, the server's certificate is checked against the CRLs that it names,
+/// regardless of the module's options.
 ///
 /// # Errors
-/// As [`identity_provider`].
+/// See [`identity_provider`].
 pub fn identity_provider_with_crls(
     url: &str,
     module: Option<&JaasModule>,
@@ -109,11 +107,12 @@ pub fn identity_provider_with_crls(
     Ok(endpoint)
 }
 
-/// What to do when an identity provider's certificate is not trusted; empty for other errors.
+/// A hint for an untrusted identity provider certificate; empty for other errors.
 pub fn certificate_hint(error: &FetchError) -> &'static str {
     match error {
         FetchError::Connect(ConnectError::Insecure { .. }) => {
-            "; trusted certificates for it are options of sasl.jaas.config, such as ssl.truststore.location"
+            "; configure the provider's trusted certificates as options in sasl.jaas.config, such as \
+             ssl.truststore.location"
         }
         _ => "",
     }
@@ -122,7 +121,7 @@ pub fn certificate_hint(error: &FetchError) -> &'static str {
 pub(crate) const CRL_FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
 const CRL_FILE_KEY: &str = "ottla.ssl.crl.location";
 
-/// Other unknown keys are ignored, as in Kafka. Ignoring one of these would leave revocation unchecked.
+/// Other unknown keys are ignored, as in Kafka, but ignoring a misspelt CRL key would leave revocation unchecked.
 fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Result<(), TlsError> {
     // The second prefix is librdkafka's.
     let is_for_crls = |key: &str| key.contains("ottla.ssl.") || key.starts_with("ssl.crl.");
@@ -136,21 +135,22 @@ fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Resu
     }
 }
 
-/// Reads the value of [`CRL_FETCH_KEY`].
+/// Parses the value of [`CRL_FETCH_KEY`].
 pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
     let Some(text) = text else { return Ok(false) };
-    let invalid = |_| TlsError::Setting(format!("{CRL_FETCH_KEY} is true or false, not {text:?}"));
+    let invalid =
+        |_| TlsError::Setting(format!("{CRL_FETCH_KEY} must be true or false, not {text:?}"));
     text.trim().to_ascii_lowercase().parse().map_err(invalid)
 }
 
-/// Certificates from `ssl.*`, whose texts may be blank.
+/// Builds the TLS configuration from `ssl.*`; `raw` may return blank values.
 fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls>, TlsError> {
     let mut settings =
         tls_settings(&|name| raw(name).map(str::trim).filter(|text| !text.is_empty()))?;
-    // Set to nothing it turns the check off.
+    // An empty value disables host name verification.
     settings.verify_host = raw("ssl.endpoint.identification.algorithm")
         .is_none_or(|algorithm| !algorithm.trim().is_empty());
-    // A JKS or PKCS12 key store needs a password, and it may be empty.
+    // A JKS or PKCS12 key store requires a password, which may be empty.
     if settings.key_store.is_some() && settings.key_store_type != StoreType::Pem {
         let empty = raw("ssl.keystore.password").map(|_| Secret::default());
         settings.key_store_password = settings.key_store_password.or(empty);

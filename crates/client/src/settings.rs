@@ -1,4 +1,4 @@
-//! All options of this client from the keys that Kafka's clients have.
+//! Builds all client options from Kafka's client properties.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -16,44 +16,44 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Addresses, timeouts, encryption and login.
+    /// Addresses, timeouts, TLS and SASL.
     pub client: ClientOptions,
     /// For producers.
     pub producer: ProducerOptions,
     /// For consumers.
     pub consumer: ConsumerOptions,
-    /// For members of groups.
+    /// For consumer group members.
     pub group: GroupOptions,
-    /// For members of share groups.
+    /// For share group members.
     pub share: ShareOptions,
 }
 
-/// Why settings cannot be used.
+/// An error in the client settings.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingError {
-    /// A key has a value that it does not take.
-    #[error("{key} is {value:?}, but takes {takes}")]
+    /// A key has an invalid value.
+    #[error("invalid value {value:?} for {key}: expected {takes}")]
     Value {
         /// The key.
         key: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What it takes.
+        /// A description of the valid values.
         takes: &'static str,
     },
-    /// Encryption or login.
+    /// The TLS or SASL settings are invalid.
     #[error(transparent)]
     Security(#[from] SecurityError),
 }
 
-/// Returns what the key takes if it does not take the text.
+/// Applies a value; if it is invalid, returns a description of the valid values.
 type Setter = fn(&mut Settings, &str) -> Result<(), &'static str>;
 
-/// Applied in this order: some keys overrule, or must agree with, earlier ones.
+/// Applied in this order: some keys override, or must agree with, earlier ones.
 #[rustfmt::skip]
 const KEYS: &[(&str, Setter)] = &[
-    ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("host:port, or several"))),
+    ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("a list of host:port"))),
     ("client.id", |all, text| parsed(text).map(|it| all.client.connection.client_id = it)),
     ("client.rack", |all, text| parsed(text).map(|it| all.consumer.rack = Some(it))),
     ("request.timeout.ms", |all, text| millis(text).map(|it| all.client.connection.request_timeout = it)),
@@ -97,11 +97,12 @@ fn is_record_limit(text: &str) -> Result<bool, &'static str> {
 }
 
 impl Settings {
-    /// The defaults of Kafka's Java client, and over them these keys. Other keys are ignored, as there; see
-    /// [`Self::knows`]. With `security.protocol` the keys of [`Security`] replace what `client` has.
+    /// Applies `properties` on top of the defaults of Kafka's Java client. Unknown keys are ignored, as in Java; see
+    /// [`Self::knows`]. If `security.protocol` is set, the keys of [`Security`] replace the security settings in
+    /// `client`.
     ///
     /// # Errors
-    /// The first key whose value cannot be used.
+    /// Fails at the first key with an invalid value.
     pub fn new(
         client: ClientOptions,
         properties: &BTreeMap<String, String>,
@@ -132,12 +133,12 @@ impl Settings {
         Ok(all)
     }
 
-    /// The keys, without `ssl.*` and `sasl.*`.
+    /// The supported keys, except `ssl.*` and `sasl.*`.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         KEYS.iter().map(|(key, _)| *key).chain(["security.protocol"])
     }
 
-    /// Whether a key can have an effect.
+    /// Whether a key is supported.
     pub fn knows(key: &str) -> bool {
         key.starts_with("ssl.")
             || key.starts_with("ottla.ssl.")
@@ -147,10 +148,10 @@ impl Settings {
 }
 
 fn parsed<T: FromStr>(text: &str) -> Result<T, &'static str> {
-    text.parse().or(Err("a whole number from 0 on"))
+    text.parse().or(Err("a non-negative integer"))
 }
 
-/// Java's `Long.MAX_VALUE` stands for "never", but cannot be added to a time.
+/// Caps the value, because Java's `Long.MAX_VALUE` ("never") would overflow when added to an instant.
 fn millis(text: &str) -> Result<Duration, &'static str> {
     parsed(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
 }
@@ -181,7 +182,7 @@ fn codec(text: &str) -> Result<Compression, &'static str> {
 fn idempotence(all: &mut Settings, text: &str) -> Result<(), &'static str> {
     all.producer.idempotent = truth(text)?;
     if all.producer.idempotent && all.producer.acks != Acks::All {
-        Err("true only with acks=all")
+        Err("false unless acks=all")
     } else {
         Ok(())
     }
@@ -204,7 +205,7 @@ fn committed_only(text: &str) -> Result<bool, &'static str> {
     )
 }
 
-/// The first of a list, by librdkafka's name or Java's class.
+/// Parses the first assignor in a list, given as a librdkafka name or a Java class.
 fn assignor(text: &str) -> Result<GroupProtocol, &'static str> {
     let (eager, sticky) = (GroupProtocol::Eager, GroupProtocol::Cooperative);
     let all = [
@@ -248,9 +249,10 @@ mod tests {
             (GroupProtocol::Cooperative, None)
         );
         assert_eq!(read("compression.type=none unknown=1").unwrap().producer.batch_bytes, 16384);
-        assert_eq!(read("acks=2").unwrap_err(), "acks is \"2\", but takes 0, 1 or all");
-        assert!(
-            read("acks=1 enable.idempotence=true").unwrap_err().ends_with("only with acks=all")
+        assert_eq!(
+            read("acks=2").unwrap_err(),
+            "invalid value \"2\" for acks: expected 0, 1 or all"
         );
+        assert!(read("acks=1 enable.idempotence=true").unwrap_err().ends_with("unless acks=all"));
     }
 }

@@ -1,7 +1,7 @@
-//! A member of a share group (KIP-932): it takes records from a queue, and answers for each of them.
+//! A share group member (KIP-932): it acquires records and acknowledges each of them.
 //!
-//! A task sends the heartbeats. Each leader has a [`Session`] on a connection of its own, with one request at a time; a
-//! session that is dropped closes the connection, and the leader releases the records that it still holds.
+//! A task sends the heartbeats. Each leader has a [`Session`] on a dedicated connection, with one request at a time.
+//! Dropping a session closes the connection, and the leader releases the records that are still acquired.
 
 mod heartbeat;
 mod session;
@@ -25,22 +25,23 @@ use crate::group::new_member_id;
 use heartbeat::Assignment;
 use session::{Acks, Outcome, Place, Session};
 
-/// Before a leader that has failed is asked again.
+/// Backoff before retrying a leader after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Options of a share group's member.
+/// Options of a share consumer.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ShareOptions {
-    /// Records that it asks each leader for (`max.poll.records`).
+    /// The number of records requested from each leader (`max.poll.records`).
     pub max_records: u32,
-    /// Whether it gets no more than that, and not the rest of their last batch (`share.acquire.mode=record_limit`).
+    /// Whether `max_records` is a strict limit rather than rounded up to a batch boundary
+    /// (`share.acquire.mode=record_limit`).
     pub is_record_limit: bool,
-    /// Most bytes from each leader, unless the first batch has more.
+    /// Maximum bytes per leader, unless the first batch is larger.
     pub max_bytes: u32,
     /// How long a leader waits for records.
     pub max_wait: Duration,
-    /// Limits for compressed batches.
+    /// Decompression limits.
     pub limits: DecompressLimits,
 }
 
@@ -51,33 +52,33 @@ impl Default for ShareOptions {
     }
 }
 
-/// A member's answer for a record; the values are Kafka's.
+/// The acknowledgement type for a record; the values are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Acknowledgement {
-    /// It is processed.
+    /// The record was processed.
     Accept = 1,
-    /// It should be delivered again.
+    /// The record should be redelivered.
     Release = 2,
-    /// It cannot be processed, and is never delivered again.
+    /// The record cannot be processed, and is never redelivered.
     Reject = 3,
-    /// The member keeps it for another lock duration, and answers again later (since Kafka 4.2).
+    /// Extends the acquisition lock by another lock duration; the record is acknowledged again later (since Kafka 4.2).
     Renew = 4,
 }
 
-/// A record that is locked for this member.
+/// A record that this member has acquired.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SharedRecord {
     /// The record.
     pub record: ConsumedRecord,
-    /// How often it was delivered, this time included.
+    /// The delivery count, including this delivery.
     pub deliveries: u16,
     leader: NodeId,
     place: Place,
 }
 
-/// What the tasks of a member share.
+/// State shared by a member's tasks.
 #[derive(Debug)]
 struct Member {
     coordinator: Coordinator,
@@ -88,22 +89,23 @@ struct Member {
 
 /// A member of a share group.
 ///
-/// A record without an answer comes again when its lock expires, or when the member is dropped. The member fetches only
-/// during [`Self::poll`], but another leader's records may arrive after the poll has returned, and wait for the next.
+/// An unacknowledged record is redelivered when its lock expires or the member is dropped. The member fetches only
+/// during [`Self::poll`], but another leader's records may arrive after the poll has returned; they are kept for the
+/// next poll.
 #[derive(Debug)]
 pub struct ShareConsumer {
     member: Arc<Member>,
     heartbeats: JoinSet<ClientError>,
     assignment: watch::Receiver<Assignment>,
     idle: BTreeMap<NodeId, Session>,
-    /// The leaders with a request, and whether it has answers.
+    /// The leaders with an in-flight request, and whether that request carries acknowledgements.
     busy: BTreeMap<NodeId, bool>,
     requests: JoinSet<(Session, Outcome)>,
     unsent: BTreeMap<NodeId, Acks>,
     received: Vec<SharedRecord>,
-    /// Why answers since the last commit were not confirmed.
+    /// The error that left acknowledgements since the last commit unconfirmed.
     unconfirmed: Option<ClientError>,
-    /// An error of a fetch that does not pass by itself.
+    /// A permanent fetch error.
     failure: Option<ClientError>,
 }
 
@@ -127,10 +129,10 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the answers so far, and waits for records; returns none after the timeout. It may be cancelled.
+    /// Sends the pending acknowledgements and waits for records; returns no records after the timeout. Cancel safe.
     ///
     /// # Errors
-    /// The coordinator or a leader refuses for good, or records cannot be read.
+    /// Fails if the coordinator or a leader returns a permanent error, or records are invalid.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<SharedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
         while self.received.is_empty() {
@@ -150,7 +152,7 @@ impl ShareConsumer {
                 Some(Ok(done)) = self.requests.join_next() => self.take(done),
                 Ok(()) = self.assignment.changed() => {}
                 ended = self.heartbeats.join_next() => {
-                    let again = || ClientError::Invalid("the member is out of its group after an earlier error".to_owned());
+                    let again = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
                     return Err(ended.and_then(Result::ok).unwrap_or_else(again));
                 }
                 () = sleep(PAUSE), if !are_all_known => {}
@@ -160,16 +162,16 @@ impl ShareConsumer {
         Ok(std::mem::take(&mut self.received))
     }
 
-    /// Notes the answer for a record. The next poll or commit sends it.
+    /// Queues an acknowledgement for a record. The next poll or commit sends it.
     pub fn acknowledge(&mut self, record: &SharedRecord, answer: Acknowledgement) {
         let acks = self.unsent.entry(record.leader).or_default();
         acks.entry(record.place).or_default().push((record.record.offset, answer as i8));
     }
 
-    /// Sends the answers so far, and waits until the leaders have stored them.
+    /// Sends the pending acknowledgements, and waits until the leaders have stored them.
     ///
     /// # Errors
-    /// An answer since the last commit was not confirmed, so its record may come again.
+    /// Fails if an acknowledgement since the last commit was not confirmed; its record may be redelivered.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         while !self.unsent.is_empty() || self.busy.values().any(|has_answers| *has_answers) {
             for node in Vec::from_iter(self.unsent.keys().copied()) {
@@ -181,10 +183,10 @@ impl ShareConsumer {
         self.unconfirmed.take().map_or(Ok(()), Err)
     }
 
-    /// Commits, releases the records without an answer, and leaves the group.
+    /// Commits, releases the unacknowledged records, and leaves the group.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// See [`Self::commit`].
     pub async fn close(mut self) -> Result<(), ClientError> {
         let committed = self.commit().await;
         self.heartbeats.shutdown().await;
@@ -195,7 +197,7 @@ impl ShareConsumer {
         committed
     }
 
-    /// The assigned partitions by leader, and whether all of them have one.
+    /// The assigned partitions by leader, and whether all of them have a leader.
     async fn leaders(
         &mut self,
     ) -> Result<(BTreeMap<NodeId, BTreeMap<Place, Arc<str>>>, bool), ClientError> {
@@ -214,7 +216,8 @@ impl ShareConsumer {
         Ok((leaders, are_all_known))
     }
 
-    /// Starts a request unless the leader has one: with the answers for it, and for records if there is `wanted`.
+    /// Starts a request to a leader unless one is in flight. It carries the pending acknowledgements, and also fetches
+    /// if `to_fetch` is given.
     fn send(&mut self, node: NodeId, wanted: Option<BTreeMap<Place, Arc<str>>>) {
         if self.busy.contains_key(&node) {
             return;
@@ -248,7 +251,7 @@ impl Member {
     }
 }
 
-/// Whether a member goes on after this error of a leader or of its coordinator.
+/// Whether the member can continue after this error from a leader or the coordinator.
 fn passes(error: &ClientError) -> bool {
     use ErrorCode as E;
     let own = [E::FencedMemberEpoch, E::UnknownMemberId, E::BrokerNotAvailable];

@@ -1,8 +1,8 @@
-//! Tokens of an identity provider for OAUTHBEARER: asked for with the client's credentials, or read from a file.
+//! OAUTHBEARER tokens from an identity provider: requested with the client's credentials, or read from a file.
 //!
-//! A token is kept for all connections and renewed before it ends, when Kafka's clients renew theirs. Kafka also wants the
-//! provider's address in a system property, against settings that a stranger may write, as those of connectors. Here the
-//! settings are the operator's own file, so what stands there is allowed.
+//! One token is cached for all connections and refreshed before it expires, on the same schedule as in Kafka's clients.
+//! Kafka also requires the provider's URL to be allowlisted in a system property, to guard against untrusted settings
+//! such as connector configs. Here the settings come from the operator's own file, so any URL is allowed.
 
 mod proof;
 
@@ -25,19 +25,19 @@ use self::proof::Proof;
 use crate::login::LoginError;
 use crate::security::{CRL_FETCH_KEY, certificate_hint, fetches_crls, identity_provider_with_crls};
 
-/// Where tokens come from, and the one in use. Clones share it.
+/// A token source with its cached token. Clones share both.
 #[derive(Clone)]
 pub struct AccessTokens(Arc<Source>);
 
 struct Source {
     endpoint: Endpoint,
-    /// `None` for a file with a token.
+    /// `None` if the token is read from a file.
     proof: Option<Proof>,
     extensions: BTreeMap<String, String>,
     renewal: TokenRenewal,
     retry: LoginRetry,
     held: Mutex<Held>,
-    /// Connections that are opened at the same time wait for one token.
+    /// Makes connections that open concurrently wait for a single token request.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -47,19 +47,19 @@ struct Held {
     renews: Option<AbortHandle>,
 }
 
-/// Why there is no token. Nothing of it is secret.
+/// An error in obtaining a token. Contains no secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("no token from {from}: {source}{}", certificate_hint(.source))]
+    #[error("failed to get a token from {from}: {source}{}", certificate_hint(.source))]
     Fetch { from: String, source: FetchError },
     #[error(
-        "no token from {from}: it answers with status {status}{}",
+        "failed to get a token from {from}: the server responded with status {status}{}",
         .said.as_ref().map(|said| format!(" ({said})")).unwrap_or_default()
     )]
     Refused { from: String, status: u16, said: Option<String> },
-    #[error("no token from {from}: {source}")]
+    #[error("failed to get a token from {from}: {source}")]
     Unusable { from: String, source: OAuthError },
-    #[error("no assertion for {from}: {reason}")]
+    #[error("failed to create an assertion for {from}: {reason}")]
     Assertion { from: String, reason: String },
 }
 
@@ -69,7 +69,7 @@ impl fmt::Debug for AccessTokens {
     }
 }
 
-/// Whether they are the same, and not only alike.
+/// Compares by identity, not by content.
 impl PartialEq for AccessTokens {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -80,7 +80,7 @@ impl Eq for AccessTokens {}
 
 type Message<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TokenError>> + Send + 'a>>;
 
-/// Settings by the names that Kafka's clients know.
+/// Looks up a setting by its Kafka client property name.
 pub(crate) type Lookup<'f, 'a> = &'f (dyn Fn(&str) -> Option<&'a str> + 'f);
 
 impl AccessTokens {
@@ -93,7 +93,7 @@ impl AccessTokens {
         let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
         let millis = |name| number(setting, name).map(|ms| ms.map(Duration::from_millis));
         let seconds = |name| number(setting, name).map(|time| time.map(Duration::from_secs));
-        // In Java 0 stands for no limit, which no login wants.
+        // In Java, 0 means no timeout; use the default instead, so that authentication cannot hang.
         let limit = |name, usual| {
             let set = millis(name)?.filter(|time| !time.is_zero());
             Ok::<_, LoginError>(set.unwrap_or(usual))
@@ -130,7 +130,7 @@ impl AccessTokens {
         })))
     }
 
-    /// What a client sends to log in. In a box, because everything that opens a connection has this future in itself.
+    /// Builds the initial SASL message. Boxed because every future that opens a connection embeds this one.
     pub(crate) fn message(&self) -> Message<'_> {
         Box::pin(async {
             let token = self.token().await?;
@@ -141,7 +141,7 @@ impl AccessTokens {
 
     async fn token(&self) -> Result<Secret, TokenError> {
         let source = &self.0;
-        // Another program writes the file, so it is read for each login.
+        // Another program writes the file, so it is read for each authentication.
         if source.proof.is_none() {
             return Ok(source.fetch().await?.0);
         }
@@ -161,14 +161,14 @@ impl AccessTokens {
     }
 }
 
-/// Renews the token for as long as there is a client that uses it.
+/// Refreshes the token for as long as a client uses it.
 async fn renew(source: Weak<Source>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let Some(source) = source.upgrade() else { return };
         wait = match source.fetch().await {
             Ok((token, life)) => source.keep(token, life),
-            // The old one is used to its end; a client that then needs one is told what is wrong.
+            // Keep using the old token until it expires; a client that then needs a token gets the error.
             Err(_) => TokenRenewal::AFTER_FAILURE,
         };
     }
@@ -185,7 +185,7 @@ impl Source {
         (now() < life.expires).then(|| token.clone())
     }
 
-    /// Puts a token into use. Returns how long to wait before the next is fetched.
+    /// Caches a token. Returns the delay until the next refresh.
     fn keep(&self, token: Secret, life: TokenLife) -> Duration {
         self.held().token = Some((token, life));
         let chance = f64::from(u32::from_be_bytes(ottla_sys::random_bytes()));
@@ -240,7 +240,7 @@ impl Drop for Source {
 }
 
 impl TokenError {
-    /// Whether another attempt would end in the same way.
+    /// Whether a retry would fail in the same way.
     fn is_final(&self) -> bool {
         match self {
             Self::Fetch { source, .. } => matches!(source, FetchError::File(_)),
@@ -259,7 +259,7 @@ fn number<T: std::str::FromStr>(
     setting(name).map(|text| text.parse().map_err(|_| LoginError::Number(name))).transpose()
 }
 
-/// The time of this machine.
+/// The current wall-clock time.
 pub(crate) fn now() -> WallTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     WallTime::from_millis(0).plus(since.unwrap_or_default())
@@ -273,7 +273,7 @@ mod tests {
 
     const MODULE: &str = "OAuthBearerLoginModule required clientId=\"ada\" clientSecret=\"hush\";";
 
-    /// Tokens with these settings, beside the address of the provider.
+    /// Creates a token source with the provider's URL and additional settings.
     fn tokens(url: &str, module: &str, more: &[(&str, &str)]) -> Result<AccessTokens, LoginError> {
         let module = JaasModule::parse_all(module).unwrap().remove(0);
         let all = [&[("sasl.oauthbearer.token.endpoint.url", url)], more].concat();
@@ -289,9 +289,9 @@ mod tests {
         let (one, two) = tokio::join!(tokens.message(), tokens.message());
         assert_eq!(one.unwrap(), two.unwrap());
         assert_eq!(provider.requests("/token"), 1);
-        // Without another connection.
+        // The token is refreshed without a new connection.
         let renewed = || provider.requests("/token") == 2;
-        wait_until("the renewal", Duration::from_secs(10), renewed).unwrap();
+        wait_until("the token refresh", Duration::from_secs(10), renewed).unwrap();
         assert!(!format!("{tokens:?}").contains("hush"));
     }
 
@@ -300,14 +300,16 @@ mod tests {
         let provider = IdentityProvider::start(&[]).unwrap();
         let url = provider.token_url();
         let error = tokens(&url, MODULE, &[]).unwrap().message().await.unwrap_err().to_string();
-        let expected = format!("no token from {url}: it answers with status 401 (invalid_client)");
+        let expected = format!(
+            "failed to get a token from {url}: the server responded with status 401 (invalid_client)"
+        );
         assert_eq!(error, expected);
-        assert_eq!(provider.requests("/token"), 1, "a refusal is final");
+        assert_eq!(provider.requests("/token"), 1, "a rejection is not retried");
         provider.set_down(true);
         let brief = [("sasl.login.retry.backoff.max.ms", "500")];
         let error = tokens(&url, MODULE, &brief).unwrap().message().await.unwrap_err();
-        assert!(error.to_string().contains("it does not answer as a web server"), "{error}");
-        assert!(2 < provider.requests("/token"), "an outage may pass");
+        assert!(error.to_string().contains("HTTP request failed"), "{error}");
+        assert!(2 < provider.requests("/token"), "an outage is retried");
     }
 
     #[test]
@@ -319,9 +321,9 @@ mod tests {
         let id = "sasl.oauthbearer.client.credentials.client.id";
         assert_eq!(
             error("http://a", bare, &[]),
-            format!("OAUTHBEARER needs {id}, which is not set")
+            format!("OAUTHBEARER requires {id}, which is not set")
         );
-        assert!(error("ftp://a", MODULE, &[]).contains("it has to begin with https:"));
+        assert!(error("ftp://a", MODULE, &[]).contains("the scheme must be https:"));
         let key = "sasl.login.read.timeout.ms";
         assert!(error("http://a", MODULE, &[(key, "soon")]).starts_with(key));
         assert!(tokens("file:///token", bare, &[]).is_ok(), "a file needs no credentials");

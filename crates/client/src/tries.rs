@@ -1,4 +1,4 @@
-//! Repeats a call until it succeeds, fails permanently, or reaches its timeout.
+//! Retries a call until it succeeds, fails permanently, or times out.
 
 use std::future::Future;
 use std::pin::pin;
@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::waits::Wait;
 
-/// The attempts of one call. All end at its deadline, and there is a pause between two.
+/// The retry state of one call: a deadline for all attempts, and a backoff between them.
 #[derive(Debug)]
 pub(crate) struct Tries {
     client: Client,
@@ -26,9 +26,9 @@ pub(crate) struct Tries {
 /// Errors to retry in addition to those that Kafka calls retriable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Passing {
-    /// A topic does not exist, because it is still being created.
+    /// Retry if a topic does not exist, because it may still be being created.
     pub(crate) missing: bool,
-    /// No broker can be reached, although one could before.
+    /// Retry if no broker is reachable, provided that one was reachable before.
     pub(crate) outage: bool,
 }
 
@@ -46,12 +46,12 @@ impl Tries {
         }
     }
 
-    /// Makes one attempt.
+    /// Runs one attempt.
     pub(crate) async fn run<T>(
         &mut self,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        // Pinned here, so that its part of the board is still available after the timeout.
+        // Pinned here, so that the call's entries in the wait registry outlive the timeout.
         let mut call = pin!(call);
         match tokio::time::timeout_at(self.deadline, call.as_mut()).await {
             Ok(done) => done,
@@ -59,22 +59,21 @@ impl Tries {
         }
     }
 
-    /// Pauses before the next attempt, if the error is transient.
+    /// Backs off before the next attempt, if the error is transient.
     ///
     /// # Errors
-    /// When the call must not be repeated: its final error.
+    /// Returns the final error if the call must not be retried.
     pub(crate) async fn again(&mut self, error: ClientError) -> Result<(), ClientError> {
         let passes = self.passing.over(&error);
-        // If no broker was ever reached, the address is probably wrong, so return the error at
-        // once.
+        // If no broker was ever reached, the address is probably wrong, so return the error immediately.
         let passes = passes && (!error.is_connection() || self.client.state().reached);
         self.after(error, passes).await
     }
 
-    /// As [`Self::again`], when the caller knows whether the error is transient.
+    /// Like [`Self::again`], for a caller that knows whether the error is transient.
     ///
     /// # Errors
-    /// When the call must not be repeated: its final error.
+    /// Returns the final error if the call must not be retried.
     pub(crate) async fn after(
         &mut self,
         error: ClientError,
@@ -95,7 +94,7 @@ impl Tries {
 
     fn late(&mut self) -> ClientError {
         let last = self.last.take();
-        // Without an earlier error, the operation in progress is all that is known.
+        // Without an earlier error, report the operation in progress.
         let hangs = self.wait.part().filter(|_| last.is_none());
         let hangs = hangs.map(|part| format!(" ({part})")).unwrap_or_default();
         ClientError::TimedOut { what: format!("{}{hangs}", self.what), last }
@@ -114,7 +113,7 @@ impl Passing {
 }
 
 impl Client {
-    /// Repeats a call after transient errors until its timeout.
+    /// Retries a call after transient errors until its timeout.
     pub(crate) async fn retry<T, F, W>(
         &self,
         what: &str,
@@ -136,7 +135,7 @@ impl Client {
 }
 
 const MISSING: ErrorCode = ErrorCode::UnknownTopicOrPartition;
-/// First pause between two attempts; it doubles up to [`PAUSE_MAX`] (retry.backoff.ms and its
-/// maximum).
+/// The initial backoff between attempts; it doubles up to [`PAUSE_MAX`] (like `retry.backoff.ms` and
+/// `retry.backoff.max.ms`).
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
-//! Shows what a client is waiting for, so that a program can tell its user.
+//! Tracks the operations that a client is waiting for, so that an application can show them to its user.
 //!
-//! Each call that may take long has an entry on the client's board, with its last error. [`Waits`]
-//! reads the board. Nothing is printed here, and no call is ended.
+//! Each potentially slow call has an entry in the client's wait registry, with its last error. [`Waits`] reads the
+//! registry. This module prints nothing and cancels no calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An operation that a client is waiting for. As text it can follow the word "still": `finding the
-/// coordinator of group billing: The coordinator is not available (COORDINATOR_NOT_AVAILABLE)`.
+/// An operation that a client is waiting for. Its `Display` output can follow the word "still":
+/// `finding the coordinator of group billing: The coordinator is not available (COORDINATOR_NOT_AVAILABLE)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Waiting {
     /// The operation, such as `finding the coordinator of group billing`.
     pub what: String,
-    /// Its last error, if there was one.
+    /// The operation's last error, if any.
     pub why: Option<String>,
     /// Start of the wait.
     pub since: Instant,
@@ -32,7 +32,7 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// Returns what a client is waiting for; created by [`Client::waits`](crate::Client::waits).
+/// Reports a client's slow operations; created by [`Client::waits`](crate::Client::waits).
 #[derive(Debug)]
 pub struct Waits {
     board: Weak<Mutex<Entries>>,
@@ -40,9 +40,8 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// Waits for an operation that takes longer than `patience` and was not returned yet; `None`
-    /// when the client was dropped. The same text is returned again only after the client has
-    /// waited for nothing in between. The call can be cancelled.
+    /// Waits for an unreported operation that has taken longer than `threshold`; `None` if the client was dropped. The
+    /// same message is repeated only after a period without slow operations. Cancel safe.
     pub async fn next(&mut self, patience: Duration) -> Option<Waiting> {
         loop {
             if let Some(waiting) = self.look(patience)? {
@@ -52,13 +51,13 @@ impl Waits {
         }
     }
 
-    /// As [`Self::next`], without waiting; the outer `None` means that the client was dropped.
+    /// Like [`Self::next`], without waiting; the outer `None` means that the client was dropped.
     fn look(&mut self, patience: Duration) -> Option<Option<Waiting>> {
         let board = Board(self.board.upgrade()?);
         let now = Instant::now();
         let entries = board.entries();
         let long = |one: &&Waiting| patience <= now.saturating_duration_since(one.since);
-        // The latest entry is a part of the earlier ones, and shows best what is slow.
+        // The latest entry is a step of the earlier ones, so it identifies the slow operation most precisely.
         let Some(latest) = entries.open.values().rev().find(long) else {
             self.told.clear();
             return Some(None);
@@ -77,7 +76,7 @@ struct Entries {
     open: BTreeMap<u64, Waiting>,
 }
 
-/// An entry on the board; dropping it removes it.
+/// An entry in the registry, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Wait {
     board: Board,
@@ -85,7 +84,7 @@ pub(crate) struct Wait {
 }
 
 impl Board {
-    /// Adds an operation that counts as waiting only after `from`.
+    /// Registers an operation whose wait time is measured from `from`.
     pub(crate) fn begin(&self, what: impl Into<String>, from: Instant) -> Wait {
         let mut entries = self.entries();
         entries.begun += 1;
@@ -100,7 +99,7 @@ impl Board {
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        // Entries are added and removed as a whole, so the board is valid even after a panic.
+        // Entries are added and removed in a single operation, so the registry is valid even after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -113,13 +112,13 @@ impl Wait {
         }
     }
 
-    /// The latest operation that began after this one, as text: the part that is slow.
+    /// Describes the latest operation that started after this one, which is its slow step.
     pub(crate) fn part(&self) -> Option<String> {
         let entries = self.board.entries();
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())
     }
 
-    /// The entry.
+    /// Returns a copy of the entry.
     pub(crate) fn entry(&self) -> Option<Waiting> {
         self.board.entries().open.get(&self.id).cloned()
     }
@@ -131,7 +130,7 @@ impl Drop for Wait {
     }
 }
 
-/// Interval of checks of the board.
+/// How often the registry is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
@@ -153,7 +152,7 @@ mod tests {
         assert_eq!(told.to_string(), "joining group g: nothing there");
         assert_eq!((told.since, start.elapsed()), (start, PATIENCE));
 
-        // A slow part of an operation is returned too, and each only once.
+        // A slow step of an operation is reported too, and each only once.
         let inner = board.begin("connecting to a:1", Instant::now());
         assert_eq!(waits.next(PATIENCE).await.unwrap().to_string(), "connecting to a:1");
         drop(inner);

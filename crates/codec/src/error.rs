@@ -1,6 +1,6 @@
-//! Errors of decoding and encoding.
+//! Decoding and encoding errors.
 
-/// Received bytes could not be decoded.
+/// An error while decoding received bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("field {field}: {kind}")]
 pub struct DecodeError {
@@ -17,23 +17,23 @@ pub enum DecodeErrorKind {
     /// The input ended inside the field.
     #[error("needs {needed} bytes, {remaining} remain")]
     Truncated {
-        /// Bytes that the field needs.
+        /// The number of bytes the field needs.
         needed: usize,
-        /// Bytes that were left.
+        /// The number of bytes remaining.
         remaining: usize,
     },
     /// A length or count is negative and the field is not nullable.
     #[error("negative length {0}")]
     NegativeLength(i64),
-    /// A length or count is above its limit.
+    /// A length or count exceeds its limit.
     #[error("length {len} is above the limit of {limit}")]
     TooLong {
-        /// Length that the input claims.
+        /// The length declared in the input.
         len: usize,
-        /// Largest length that is accepted.
+        /// The maximum accepted length.
         limit: usize,
     },
-    /// Null, but the field is not nullable in this version.
+    /// The field is null, but not nullable in this version.
     #[error("null is not allowed")]
     UnexpectedNull,
     /// A variable-length integer has too many bytes.
@@ -48,18 +48,18 @@ pub enum DecodeErrorKind {
     /// The value is outside the range that the field allows.
     #[error("invalid value {0}")]
     InvalidValue(i64),
-    /// A tagged field did not use exactly the bytes that its size announced.
+    /// A tagged field did not consume exactly its declared size.
     #[error("{0} bytes left over")]
     TrailingBytes(usize),
     /// The message does not exist in this version.
     #[error("version {0} is not supported")]
     UnsupportedVersion(i16),
-    /// Decoding would need more memory than the budget of the reader.
+    /// Decoding would exceed the reader's memory budget.
     #[error("memory budget exhausted")]
     BudgetExhausted,
 }
 
-/// A value could not be written in the chosen version.
+/// An error while encoding a value in the requested version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeError {
@@ -87,12 +87,12 @@ pub enum EncodeError {
         /// The requested version.
         version: i16,
     },
-    /// A string or array is longer than its length prefix can say.
+    /// A string or array is too long for its length prefix.
     #[error("field {field} is too long: {len}")]
     TooLong {
         /// Name of the field.
         field: &'static str,
-        /// Its length.
+        /// The actual length.
         len: usize,
     },
 }

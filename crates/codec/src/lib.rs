@@ -1,16 +1,13 @@
 //! Bounded big-endian reader and writer for Kafka's wire and disk formats.
 //!
-//! [`Reader`] parses foreign bytes: every read names its field, every count is checked against
-//! the bytes that remain before anything is allocated, and nothing ever panics on input. Strings
-//! ([`Str`]) and payloads are slices of the frame, not copies; a slice keeps its whole frame
-//! alive, so copy it in order to keep it beyond the request.
+//! [`Reader`] parses untrusted bytes: every read names its field, every count is checked against the remaining bytes
+//! before anything is allocated, and no input causes a panic. Strings ([`Str`]) and payloads are slices of the frame,
+//! not copies. A slice keeps its entire frame alive, so copy any slice that outlives the request.
 //!
-//! [`Sink`] takes encoded values. A message encodes itself once, generically: into a [`Counter`]
-//! to learn its size, into a [`Writer`] to become a list of [`Part`]s, of which record data is
-//! never copied.
+//! [`Sink`] receives encoded values. A message has a single, generic encoder: it writes to a [`Counter`] to compute the
+//! size, or to a [`Writer`] to produce a list of [`Part`]s without copying record data.
 //!
-//! The crate does not know messages and their versions; these are in generated code of other
-//! crates. See the README for an example.
+//! Messages and their versions are defined by generated code in other crates. See the README for an example.
 
 #![doc = include_str!("../README.md")]
 
@@ -31,8 +28,8 @@ pub use records::{FileRange, Part, RecordData};
 pub use sink::{Counter, ErrorTally, Sink, Writer, uvarint_len, varint_len, varlong_len};
 pub use str::Str;
 
-/// A list that usually has one element, for which it needs no allocation.
+/// A list that stores its first element inline, for lists that usually have one element.
 pub type Few<T> = SmallVec<[T; 1]>;
 
-/// The parts of an encoded message; up to a file range between two blocks they need no allocation.
+/// The parts of an encoded message. Three parts, enough for a file range between two blocks, are stored inline.
 pub type Parts = SmallVec<[Part; 3]>;

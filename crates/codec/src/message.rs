@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{Counter, DecodeError, DecodeErrorKind, EncodeError, Parts, Reader, Sink, Writer};
 
-/// A message of Kafka's schemas: one struct for all of its versions.
+/// A message defined by a Kafka schema. One struct covers all of its versions.
 pub trait Message: Sized {
     /// Name in the schema, such as `FetchRequest`.
     const NAME: &'static str;
@@ -17,12 +17,12 @@ pub trait Message: Sized {
     /// Writes the message in `version`.
     fn encode<S: Sink>(&self, version: i16, sink: &mut S) -> Result<(), EncodeError>;
 
-    /// The `throttle_time_ms` field of a response, if it has one.
+    /// The response's `throttle_time_ms` field, if it has one.
     fn throttle_time_ms(&mut self) -> Option<&mut i32> {
         None
     }
 
-    /// Bytes that [`Message::encode`] will write.
+    /// The number of bytes that [`Message::encode`] will write.
     fn encoded_len(&self, version: i16) -> Result<usize, EncodeError> {
         let mut counter = Counter::default();
         self.encode(version, &mut counter)?;
@@ -30,27 +30,27 @@ pub trait Message: Sized {
     }
 }
 
-/// Writes a message as one block; file ranges are not possible here.
+/// Encodes a message into one contiguous buffer. File ranges are not supported.
 ///
 /// # Errors
-/// As [`Message::encode`].
+/// See [`Message::encode`].
 ///
 /// # Panics
-/// If the message has a [`Part::File`], since this crate cannot read files.
+/// Panics if the message contains a [`Part::File`], since this crate cannot read files.
 pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::with_capacity(message.encoded_len(version)?);
     message.encode(version, &mut writer)?;
     Ok(writer.into_bytes())
 }
 
-/// Writes `lead` as two bytes, then the message. Coordinators begin the keys of their records with the
-/// record type's id, and the values with their version.
+/// Encodes a message after the `int16` prefix `lead`. Coordinators prefix record keys with the record type id, and
+/// record values with their version.
 ///
 /// # Errors
-/// As [`Message::encode`].
+/// See [`Message::encode`].
 ///
 /// # Panics
-/// As [`encode_to_bytes`].
+/// See [`encode_to_bytes`].
 pub fn encode_led<M: Message>(lead: i16, message: &M, version: i16) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::with_capacity(2 + message.encoded_len(version)?);
     writer.put_i16(lead);
@@ -58,20 +58,20 @@ pub fn encode_led<M: Message>(lead: i16, message: &M, version: i16) -> Result<By
     Ok(writer.into_bytes())
 }
 
-/// Writes a message as parts; record data is shared, not copied.
+/// Encodes a message as a list of parts; record data is shared, not copied.
 ///
 /// # Errors
-/// As [`Message::encode`].
+/// See [`Message::encode`].
 pub fn encode_to_parts<M: Message>(message: &M, version: i16) -> Result<Parts, EncodeError> {
     let mut writer = Writer::default();
     message.encode(version, &mut writer)?;
     Ok(writer.into_parts())
 }
 
-/// Reads a message that must fill `bytes` to the end.
+/// Decodes a message that must consume all of `bytes`.
 ///
 /// # Errors
-/// As [`Message::decode`], and if bytes are left over.
+/// Fails if [`Message::decode`] fails or there are trailing bytes.
 pub fn decode_exact<M: Message>(bytes: Bytes, version: i16) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes);
     let message = M::decode(&mut reader, version)?;

@@ -4,22 +4,21 @@ use bytes::Bytes;
 
 use crate::{DecodeError, DecodeErrorKind, Str};
 
-/// Most elements that one array may have (Kafka 4.4's own limit).
+/// The maximum number of elements in an array (the same limit as Kafka 4.4).
 pub const MAX_ARRAY_LEN: usize = 1_000_000;
 
-/// Most tagged fields that one section may have (Kafka 4.4's own limit).
+/// The maximum number of tagged fields in a section (the same limit as Kafka 4.4).
 pub const MAX_TAGS: usize = 10_000;
 
-// Default limit on the memory of decoded arrays: a constant, plus a multiple of the input's size that
-// valid messages stay far below (their structs are at most eight times as large as their wire
-// form).
+// The default memory budget for decoded arrays is a constant plus a multiple of the input size. Valid messages stay
+// well below it: their structs are at most eight times the size of their wire form.
 const BUDGET_BASE: usize = 512 << 10;
 const BUDGET_PER_BYTE: usize = 8;
 
 /// A cursor over one frame.
 ///
-/// Reads are big-endian. Byte strings are returned as slices that share the frame. Text may have invalid UTF-8
-/// ([`Str::from_utf8_lossy`]), since some clients send names in the encoding of their machine.
+/// Reads are big-endian. Byte strings are returned as slices that share the frame. Strings may contain invalid UTF-8
+/// ([`Str::from_utf8_lossy`]), since some clients send names in their platform's encoding.
 #[derive(Clone, Debug)]
 pub struct Reader {
     frame: Bytes,
@@ -39,7 +38,7 @@ impl Reader {
         Self { frame, position: 0, budget }
     }
 
-    /// Takes `bytes` from the memory budget; generated code calls it before a vector grows.
+    /// Deducts `bytes` from the memory budget. Generated code calls this before growing a vector.
     pub fn charge(&mut self, field: &'static str, bytes: usize) -> Result<(), DecodeError> {
         match self.budget.checked_sub(bytes) {
             Some(left) => {
@@ -50,22 +49,22 @@ impl Reader {
         }
     }
 
-    /// Bytes not read yet.
+    /// The number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.frame.len() - self.position
     }
 
-    /// Whether everything is read.
+    /// Whether all bytes have been read.
     pub fn is_empty(&self) -> bool {
         self.remaining() == 0
     }
 
-    /// Bytes read so far.
+    /// The number of bytes read so far.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// The unread rest, as a slice of the frame.
+    /// The unread bytes, as a slice of the frame.
     pub fn rest(&self) -> Bytes {
         self.frame.slice(self.position..)
     }
@@ -121,7 +120,7 @@ impl Reader {
         self.fixed(field).map(f64::from_be_bytes)
     }
 
-    /// Reads a `bool`; any byte but zero is true, as in Kafka.
+    /// Reads a `bool`; any non-zero byte is true, as in Kafka.
     pub fn bool(&mut self, field: &'static str) -> Result<bool, DecodeError> {
         self.i8(field).map(|byte| byte != 0)
     }
@@ -196,12 +195,12 @@ impl Reader {
         self.text(field, len)
     }
 
-    /// Reads a string with an unsigned variable-length length plus one.
+    /// Reads a compact string, prefixed by its length plus one as an unsigned varint.
     pub fn compact_string(&mut self, field: &'static str) -> Result<Str, DecodeError> {
         not_null(field, self.compact_nullable_string(field)?)
     }
 
-    /// Reads a string with an unsigned variable-length length plus one, where 0 is null.
+    /// Reads a compact string, prefixed by its length plus one as an unsigned varint; 0 is null.
     pub fn compact_nullable_string(
         &mut self,
         field: &'static str,
@@ -223,7 +222,7 @@ impl Reader {
     ) -> Result<Option<Str>, DecodeError> {
         let Some(len) = len else { return Ok(None) };
         let text = Str::from_utf8_lossy(self.bytes_exact(field, len)?);
-        // Replaced bytes take up to three times the space. The limit ensures that the string can be encoded again.
+        // Replacement characters can triple the length. The limit ensures that the string can be re-encoded.
         let written = text.as_bytes().len();
         if MAX_STRING_LEN < written {
             let kind = DecodeErrorKind::TooLong { len: written, limit: MAX_STRING_LEN };
@@ -246,12 +245,12 @@ impl Reader {
         }
     }
 
-    /// Reads bytes with an unsigned variable-length length plus one.
+    /// Reads compact bytes, prefixed by their length plus one as an unsigned varint.
     pub fn compact_bytes(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
         not_null(field, self.compact_nullable_bytes(field)?)
     }
 
-    /// Reads bytes with an unsigned variable-length length plus one, where 0 is null.
+    /// Reads compact bytes, prefixed by their length plus one as an unsigned varint; 0 is null.
     pub fn compact_nullable_bytes(
         &mut self,
         field: &'static str,
@@ -281,7 +280,7 @@ impl Reader {
         self.check_count(field, len, min_size)
     }
 
-    /// Like [`Reader::array_len`], with an unsigned variable-length count plus one.
+    /// Like [`Reader::array_len`], for a compact array: the count plus one as an unsigned varint.
     pub fn compact_array_len(
         &mut self,
         field: &'static str,
@@ -325,8 +324,8 @@ impl Reader {
 
     /// Reads a section of tagged fields.
     ///
-    /// `known` gets each tag and a reader of exactly that field's bytes; it returns whether it
-    /// has read the field. Unknown fields are skipped.
+    /// `known` is called with each tag and a reader limited to that field's bytes, and returns whether it decoded the
+    /// field. Unknown fields are skipped.
     pub fn tags(
         &mut self,
         field: &'static str,
@@ -358,7 +357,7 @@ impl Reader {
     }
 }
 
-// Kafka's generated readers refuse longer compact strings, because the classic form cannot encode their length.
+// Kafka's generated readers reject longer compact strings, because the classic form cannot encode their length.
 const MAX_STRING_LEN: usize = 0x7fff;
 
 fn truncated(field: &'static str, needed: usize, remaining: usize) -> DecodeError {
@@ -369,7 +368,7 @@ fn not_null<T>(field: &'static str, value: Option<T>) -> Result<T, DecodeError> 
     value.ok_or(DecodeError { field, kind: DecodeErrorKind::UnexpectedNull })
 }
 
-// Kafka accepts -1 only; its older writers never wrote other negative lengths.
+// Kafka accepts only -1 for null; its older writers never wrote other negative lengths.
 fn signed_len(field: &'static str, raw: i64) -> Result<Option<usize>, DecodeError> {
     if raw == -1 {
         return Ok(None);

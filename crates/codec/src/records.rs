@@ -1,5 +1,5 @@
-//! Record data on its way out: bytes in memory or a range of a file, never copied by the codec.
-#![expect(clippy::disallowed_types, reason = "passes on files that the caller has opened")]
+//! Outgoing record data: in-memory bytes or a file range, never copied by the codec.
+#![expect(clippy::disallowed_types, reason = "only passes along files that the caller opened")]
 
 use std::fs::File;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use crate::Few;
 pub struct FileRange {
     /// The file; stays open for as long as the range is referenced.
     pub file: Arc<File>,
-    /// First byte of the range.
+    /// The file position at which the range starts.
     pub position: u64,
-    /// Bytes in the range.
+    /// The length of the range in bytes.
     pub len: usize,
 }
 
-/// Ranges are equal if they have the same open file and the same bytes of it.
+/// Ranges are equal if they share the same open file, position and length.
 impl PartialEq for FileRange {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.file, &other.file)
@@ -35,12 +35,12 @@ impl PartialEq for FileRange {
 pub enum Part {
     /// Bytes in memory.
     Bytes(Bytes),
-    /// Bytes of a file.
+    /// A range of a file.
     File(FileRange),
 }
 
 impl Part {
-    /// Bytes in this part.
+    /// The length of this part in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -59,12 +59,12 @@ impl Part {
 pub enum RecordData {
     /// One block in memory; decoding always returns this.
     Bytes(Bytes),
-    /// Several parts that are sent one after the other.
+    /// Several parts that are sent in order.
     Parts(Few<Part>),
 }
 
 impl RecordData {
-    /// Total bytes.
+    /// The total length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -77,7 +77,7 @@ impl RecordData {
         self.len() == 0
     }
 
-    /// The block in memory, if it is one (always so after decoding).
+    /// The bytes, if the data is a single in-memory block. This is always the case after decoding.
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Bytes(bytes) => Some(bytes),

@@ -1,4 +1,4 @@
-//! Targets of encoding: a counter of bytes, or a list of parts.
+//! Encoding targets: a byte counter and a writer that builds a list of parts.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -11,7 +11,7 @@ const SHARE_FROM: usize = 512;
 // Number of integers that are converted to bytes on the stack before they are appended.
 const I32S_AT_ONCE: usize = 64;
 
-/// Takes encoded values, big-endian.
+/// A destination for big-endian encoded values.
 pub trait Sink {
     /// Appends raw bytes (copied).
     fn put(&mut self, bytes: &[u8]);
@@ -22,10 +22,10 @@ pub trait Sink {
     /// Appends record data, which is never copied.
     fn put_records(&mut self, records: &RecordData);
 
-    /// Bytes taken so far.
+    /// The number of bytes written so far.
     fn len(&self) -> usize;
 
-    /// Whether nothing was taken yet.
+    /// Whether nothing has been written yet.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -60,7 +60,7 @@ pub trait Sink {
         self.put(&value.to_be_bytes());
     }
 
-    /// Appends several `int32`, which is cheaper than one after the other.
+    /// Appends a slice of `int32` values. Faster than appending them individually.
     fn put_i32s(&mut self, values: &[i32]) {
         let mut block = [0_u8; I32S_AT_ONCE * size_of::<i32>()];
         for some in values.chunks(I32S_AT_ONCE) {
@@ -132,7 +132,7 @@ pub trait Sink {
         Ok(())
     }
 
-    /// Appends a string with an unsigned variable-length length plus one; `None` is 0.
+    /// Appends a compact string, prefixed by its length plus one as an unsigned varint; `None` is 0.
     fn put_compact_string(
         &mut self,
         field: &'static str,
@@ -180,17 +180,17 @@ pub trait Sink {
     }
 }
 
-/// Bytes of `value` as an unsigned variable-length integer.
+/// The encoded size of `value` as an unsigned varint.
 pub const fn uvarint_len(value: u32) -> usize {
     base128_len(value as u64)
 }
 
-/// Bytes of `value` as a zigzag variable-length integer.
+/// The encoded size of `value` as a 32-bit zigzag varint.
 pub const fn varint_len(value: i32) -> usize {
     base128_len(((value << 1) ^ (value >> 31)).cast_unsigned() as u64)
 }
 
-/// Bytes of `value` as a zigzag variable-length integer of 64 bits.
+/// The encoded size of `value` as a 64-bit zigzag varint.
 pub const fn varlong_len(value: i64) -> usize {
     base128_len(((value << 1) ^ (value >> 63)).cast_unsigned())
 }
@@ -235,7 +235,7 @@ impl Sink for Counter {
 /// Builds the parts of an encoded message.
 #[derive(Debug, Default)]
 pub struct Writer {
-    /// All copied bytes, as one block; a short block needs no allocation until it is finished.
+    /// All copied bytes in one block. A short block is stored inline until the writer is finished.
     block: Block,
     /// Shared parts, each with its position in the block.
     shared: Few<(usize, Part)>,
@@ -245,10 +245,10 @@ pub struct Writer {
 
 type Block = SmallVec<[u8; BLOCK_LEN]>;
 
-// Most messages fit into this size, without their record data.
+// Most messages fit in this size, excluding their record data.
 const BLOCK_LEN: usize = 256;
 
-/// Error codes of a response, and how often each occurs; 0 is success.
+/// Counts the occurrences of each error code in a response; 0 is success.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorTally {
     /// The first code; nearly always the only one.
@@ -268,7 +268,7 @@ impl ErrorTally {
         }
     }
 
-    /// Codes and their counts, each code once.
+    /// Iterates over the distinct codes and their counts.
     pub fn iter(&self) -> impl Iterator<Item = (i16, u64)> {
         self.first.iter().chain(&self.others).copied()
     }
@@ -304,10 +304,10 @@ impl Writer {
         parts
     }
 
-    /// Everything as one block.
+    /// Concatenates all parts into one buffer.
     ///
     /// # Panics
-    /// If a file range was written, since this crate cannot read files.
+    /// Panics if a file range was written, since this crate cannot read files.
     pub fn into_bytes(self) -> Bytes {
         if self.shared.is_empty() {
             return freeze(self.block);
@@ -316,7 +316,7 @@ impl Writer {
         for part in &self.into_parts() {
             match part {
                 Part::Bytes(bytes) => whole.extend_from_slice(bytes),
-                Part::File(_) => panic!("a file range cannot become bytes here"),
+                Part::File(_) => panic!("cannot convert a file range to in-memory bytes"),
             }
         }
         whole.into()
@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(writer.len(), 4 + 5 + SHARE_FROM + 1);
         let parts = writer.into_parts();
         assert_eq!(parts.iter().map(Part::len).collect::<Vec<_>>(), [9, SHARE_FROM, 1]);
-        let Part::Bytes(shared) = &parts[1] else { panic!("bytes expected") };
+        let Part::Bytes(shared) = &parts[1] else { panic!("expected in-memory bytes") };
         assert_eq!(shared.as_ptr(), large.as_ptr(), "the payload was copied");
     }
 

@@ -25,8 +25,8 @@ impl Str {
         Ok(Self(bytes))
     }
 
-    /// Converts the bytes of a peer's text: without a copy if they are UTF-8,
-    /// otherwise with U+FFFD in place of invalid bytes. The result is the same as in Java.
+    /// Converts bytes received from a peer, without copying if they are valid UTF-8. Invalid sequences are replaced
+    /// with U+FFFD, exactly as in Java.
     pub fn from_utf8_lossy(bytes: Bytes) -> Self {
         match std::str::from_utf8(&bytes) {
             Ok(_) => Self(bytes),
@@ -52,11 +52,11 @@ impl Str {
     }
 }
 
-/// Converts bytes to text, with U+FFFD for each invalid sequence.
+/// Decodes bytes, replacing each invalid sequence with U+FFFD.
 ///
-/// The result must be the same as in Kafka's Java brokers, since names of groups are keys. It
-/// differs from `String::from_utf8_lossy` for surrogates, which old encoders of Java and
-/// databases write as three bytes: Java replaces them by one character, Rust by three.
+/// The result must match Kafka's Java brokers, since group ids are used as keys. It differs from
+/// `String::from_utf8_lossy` for surrogates, which old Java encoders and databases write as three bytes: Java replaces
+/// them with one character, Rust with three.
 fn replaced(mut rest: &[u8]) -> String {
     let mut text = String::with_capacity(rest.len() + char::REPLACEMENT_CHARACTER.len_utf8());
     while let Some(chunk) = rest.utf8_chunks().next() {
@@ -157,14 +157,14 @@ mod tests {
         assert_eq!(Str::from_utf8_lossy(bytes.clone()).as_bytes().as_ptr(), bytes.as_ptr());
     }
 
-    /// The results of Java 17 for the same bytes.
+    /// The expected values are Java 17's results for the same bytes.
     #[test]
     fn other_bytes_are_read_as_java_reads_them() {
         assert_eq!(read(b"B\xfcro"), "B\u{fffd}ro");
         assert_eq!(read(b"\xfc\xdf"), "\u{fffd}\u{fffd}");
-        assert_eq!(read(b"a\xe2\x82"), "a\u{fffd}", "the text ends within a character");
+        assert_eq!(read(b"a\xe2\x82"), "a\u{fffd}", "the input ends in the middle of a character");
         assert_eq!(read(b"\xe2\x82a"), "\u{fffd}a");
-        assert_eq!(read(b"\xc0\x80"), "\u{fffd}\u{fffd}", "Java's own zero");
+        assert_eq!(read(b"\xc0\x80"), "\u{fffd}\u{fffd}", "NUL in Java's modified UTF-8");
         assert_eq!(read(b"\xf5\x80\x80\x80"), "\u{fffd}".repeat(4));
         // Surrogates.
         assert_eq!(read(b"\xed\xa0\xbd\xed\xb8\x80!"), "\u{fffd}\u{fffd}!");

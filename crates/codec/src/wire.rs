@@ -237,7 +237,7 @@ pub fn put_i32s<S: Sink>(
     Ok(())
 }
 
-/// Writes tag and size of a tagged field, whose value follows.
+/// Writes the tag and size of a tagged field. The caller writes the value next.
 pub fn put_tag<S: Sink>(
     s: &mut S,
     field: &'static str,

@@ -8,12 +8,12 @@ use ottla_types::{HostPort, NodeId};
 
 use crate::error::ConfigError;
 
-/// A member of a fixed quorum.
+/// A voter in a static quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its node id.
+    /// The node id.
     pub id: NodeId,
-    /// Where its controller listener is.
+    /// The address of its controller listener.
     pub address: HostPort,
 }
 
@@ -31,10 +31,10 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// All of them, in the order of their wire ids.
+    /// All protocols, ordered by wire id.
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
-    /// Kafka's name of it.
+    /// The name used in Kafka's configuration.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -44,7 +44,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Number in broker registrations.
+    /// The id used in broker registrations.
     pub fn id(self) -> i16 {
         match self {
             Self::Plaintext => 0,
@@ -59,27 +59,27 @@ impl SecurityProtocol {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    /// Whether clients log in.
+    /// Whether clients authenticate with SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
-    /// Reads Kafka's name of it, in upper or lower case.
+    /// Parses a protocol name, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// A listener, or the address under which it is advertised.
+/// A listener or an advertised listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in upper case.
+    /// The listener name, in upper case.
     pub name: String,
-    /// Its security protocol.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// Host to bind or to advertise; `None` is every interface.
+    /// The host to bind to or advertise; `None` means all interfaces.
     pub host: Option<String>,
-    /// Port; 0 lets the system choose.
+    /// The port; 0 lets the operating system choose one.
     pub port: u16,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for Listener {
     }
 }
 
-/// Reads `host:port` or `[v6]:port`; `None` when it is neither.
+/// Parses `host:port` or `[v6]:port`. Returns `None` if the input is neither.
 pub fn host_port(text: &str) -> Option<HostPort> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
@@ -107,7 +107,7 @@ pub fn host_port(text: &str) -> Option<HostPort> {
     Some(HostPort { host: host.to_owned(), port: port.parse().ok()? })
 }
 
-/// As [`host_port`], of a node to connect to: `:port` is this machine, as Kafka takes it.
+/// Like [`host_port`], for a node to connect to: as in Kafka, `:port` means localhost.
 fn peer(text: &str) -> Option<HostPort> {
     match text.trim().rsplit_once(':') {
         Some(("", port)) => host_port(&format!("localhost:{port}")),
@@ -115,12 +115,12 @@ fn peer(text: &str) -> Option<HostPort> {
     }
 }
 
-/// `http://host:port`, with or without a slash behind.
+/// Parses `http://host:port`, with an optional trailing slash.
 pub(crate) fn otlp_endpoint(text: &str) -> Option<HostPort> {
     host_port(text.strip_prefix("http://")?.trim_end_matches('/'))
 }
 
-/// Parts of `NAME://host:port`: name, host if any, port.
+/// Splits `NAME://host:port` into name, optional host and port.
 pub(crate) fn endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
     let (name, address) = text.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
@@ -133,7 +133,7 @@ pub(crate) fn endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
     Some((name, host, port.parse().ok()?))
 }
 
-/// Reads `controller.quorum.voters`.
+/// Parses `controller.quorum.voters`.
 pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
     let name = "controller.quorum.voters";
     let form = "Each entry should be in the form `{id}@{host}:{port}`.";
@@ -155,7 +155,7 @@ pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
     Ok(voters)
 }
 
-/// Reads a list of `host:port`.
+/// Parses a list of `host:port` entries.
 pub(crate) fn bootstrap_servers(
     name: &str,
     entries: &[String],

@@ -1,4 +1,4 @@
-//! Completes the settings of a client, as Kafka's Java clients do when they start.
+//! Resolves client settings as Kafka's Java clients do at startup.
 
 use crate::error::ConfigError;
 use crate::jaas_file;
@@ -7,11 +7,11 @@ use crate::provider::{Lookup, Providers};
 use crate::revocation::RevocationConfig;
 use crate::settings::Texts;
 
-/// Resolves the references to config providers. A client with SASL and no `sasl.jaas.config` gets that of the section
-/// `KafkaClient` in the JAAS file that `KAFKA_OPTS` names. Java's option `checkRevocation` there turns on the fetching of CRLs.
+/// Resolves config provider references. A SASL client without `sasl.jaas.config` uses the `KafkaClient` section of the
+/// JAAS file named in `KAFKA_OPTS`. Java's `checkRevocation` option in `KAFKA_OPTS` enables CRL fetching.
 ///
 /// # Errors
-/// A reference or the file cannot be resolved.
+/// Fails if a reference cannot be resolved or the JAAS file is unusable.
 pub fn complete_client_settings(
     mut texts: Texts,
     lookup: &dyn Lookup,
@@ -36,11 +36,13 @@ pub fn complete_client_settings(
     let mut modules = get("sasl.jaas.config").map(str::to_owned);
     if let (None, Some(path)) = (&modules, java.jaas_file()) {
         let found = jaas_file::client_module(path, &java, lookup, &mechanism);
-        let error = |error| ConfigError::rule(format!("{path}, which KAFKA_OPTS names: {error}"));
+        let error =
+            |error| ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
         resolve(path, modules.insert(found.map_err(error)?))?;
     }
     if let Some(modules) = modules {
-        // Kafka's default. With another module, the error for the missing key says more.
+        // GSSAPI is Kafka's default mechanism. For any other module, leave the key unset: the missing-key error is more
+        // helpful.
         if modules.contains("Krb5LoginModule") {
             texts.insert("sasl.mechanism".to_owned(), mechanism);
         }

@@ -1,7 +1,7 @@
 //! Defaults for a node without a configuration file, or without listeners.
 //!
-//! Containers are configured only by environment variables, some of which are for brokers with ZooKeeper. Their
-//! addresses are used; everything else has defaults.
+//! Containers are configured only through environment variables, some of which date from ZooKeeper-mode brokers. Their
+//! addresses are honored; everything else gets a default.
 
 use crate::{
     address::endpoint,
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Loading {
-    /// Sets the defaults of a combined node on loopback, if there is no file and `process.roles` is not set.
+    /// Applies the defaults for a combined node on loopback if there is no file and `process.roles` is not set.
     pub(crate) fn built_in(&mut self, input: &Input) {
         if input.file.is_some() || self.settings.contains("process.roles") {
             self.listen_where_advertised();
@@ -31,7 +31,8 @@ impl Loading {
         let origin = self.settings.get("listeners").map(|setting| setting.origin.clone());
         self.notices.push(match origin {
             Some(Origin::BuiltIn) => Notice::NoFile,
-            _ => Notice::Doubtful("no configuration file: broker and controller in one, internal topics with one replica".to_owned()),
+            _ => Notice::Doubtful("no configuration file: running as a combined broker and controller, with replication factor 1 \
+                 for internal topics".to_owned()),
         });
         self.add_controller_listener();
         self.add_controller_protocol();
@@ -46,24 +47,25 @@ impl Loading {
         self.settings.get(key).map_or("", |setting| setting.text.as_str())
     }
 
-    /// Refuses the configuration of a broker that belonged to a ZooKeeper cluster of several. A single broker starts as
-    /// a new cluster of its own; several would each do that, and split the topics among separate clusters.
+    /// Rejects the configuration of a broker from a multi-broker ZooKeeper cluster. A single broker starts as a new
+    /// one-node cluster; if several did so, their topics would be split across separate clusters.
     fn refuse_several(&mut self) {
         let Some(setting) = self.settings.get("zookeeper.connect") else { return };
         let number = |key| self.text(key).trim().parse::<i64>().unwrap_or_default();
-        // The first broker has id 0 or 1, and ids above 1000 were generated.
+        // The first broker has id 0 or 1, and ids above 1000 were auto-generated.
         let another = (2..=1000).contains(&number("broker.id"));
         if !another && REPLICAS.iter().all(|key| number(key) < 2) {
             return;
         }
-        let text = "zookeeper.connect: ZooKeeper mode was removed in Kafka 4.0, and this seems to be one of several \
-        brokers of a cluster. Set on each of them process.roles=broker,controller, node.id, \
-                    controller.listener.names, listeners, controller.quorum.voters and the same CLUSTER_ID instead";
+        let text = "zookeeper.connect: ZooKeeper mode was removed in Kafka 4.0, and this broker appears to be part of \
+             a multi-broker cluster. Configure KRaft instead: on each broker, set \
+             process.roles=broker,controller, node.id, controller.listener.names, listeners, \
+             controller.quorum.voters and the same CLUSTER_ID";
         let origin = Some(setting.origin.clone());
         self.problems.push(Problem { origin, error: ConfigError::rule(text) });
     }
 
-    /// Converts the separate keys for host and port, which Kafka had until 3.0 and compose files still use.
+    /// Converts the legacy host and port keys, which Kafka 3.0 removed but Compose files still use.
     fn former_addresses(&mut self) {
         // Without zookeeper.connect, variables such as KAFKA_PORT may be for clients.
         if !self.settings.contains("zookeeper.connect") {
@@ -82,7 +84,7 @@ impl Loading {
             let text = |setting: Option<Setting>, default: &str| {
                 setting.map_or_else(|| default.to_owned(), |setting| setting.text.trim().to_owned())
             };
-            // Without a host, the machine's name is advertised.
+            // Without a host, the machine's hostname is advertised.
             let address = format!("PLAINTEXT://{}:{}", text(host, ""), text(port, "9092"));
             if !self.settings.contains(key) {
                 self.settings.set(key, &address, origin);
@@ -90,8 +92,8 @@ impl Loading {
         }
     }
 
-    /// Without `listeners`, a container listens on every interface at the advertised ports, as with Apache's image: the
-    /// advertised addresses are rarely those of the container.
+    /// Without `listeners`, a container listens on all interfaces at the advertised ports, as Apache's image does: the
+    /// advertised addresses are rarely the container's own.
     fn listen_where_advertised(&mut self) {
         let Some(Setting { text, origin, .. }) = self.settings.get("advertised.listeners") else {
             return;
@@ -112,7 +114,7 @@ impl Loading {
         self.settings.set("listeners", &listeners.join(","), origin);
     }
 
-    /// Adds a controller listener if `listeners` has only those for clients.
+    /// Adds a controller listener if `listeners` contains only broker listeners.
     fn add_controller_listener(&mut self) {
         let names = split_list(self.text("controller.listener.names"));
         let listeners = split_list(self.text("listeners"));
@@ -133,7 +135,7 @@ impl Loading {
         self.settings.replace_text("listeners", all);
     }
 
-    /// Adds the controller listener to the map of security protocols.
+    /// Adds the controller listener to `listener.security.protocol.map`.
     fn add_controller_protocol(&mut self) {
         let key = "listener.security.protocol.map";
         let map = self.text(key);
@@ -161,7 +163,7 @@ impl Loading {
         "127.0.0.1:9093".to_owned()
     }
 
-    /// Sets loopback listeners if a file has none; Kafka would listen on every interface.
+    /// Defaults to loopback listeners if the file defines none; Kafka would listen on all interfaces.
     pub(crate) fn loopback(&mut self) {
         if self.settings.contains("listeners") {
             return;
@@ -201,7 +203,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
-/// Keys that are above 1 only in clusters of several brokers.
+/// Keys whose value exceeds 1 only in multi-broker clusters.
 const REPLICAS: [&str; 4] = [
     "default.replication.factor",
     "min.insync.replicas",

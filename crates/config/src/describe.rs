@@ -1,8 +1,8 @@
-//! Responses to DescribeConfigs, for each kind of resource.
+//! Builds DescribeConfigs results for each resource type.
 //!
-//! Each config has its value, the value's source, and synonyms, in Kafka's order and with
-//! its quirks: the list begins with the key's own name or is empty. So `retention.ms` has no synonyms
-//! if only `log.retention.hours` has a default.
+//! Each config has a value, a source and synonyms. Synonyms follow Kafka's order and quirks: the list either starts
+//! with the key's own name or is empty. For example, `retention.ms` has no synonyms if only `log.retention.hours` has a
+//! default.
 
 use crate::{
     broker::{effective_topic_texts, inherited},
@@ -12,69 +12,69 @@ use crate::{
     table,
 };
 
-/// Where a value comes from; the discriminant is the code on the wire.
+/// The source of a config value. The discriminant is the wire code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
-    /// Override of the topic.
+    /// A topic-level override.
     Topic = 1,
-    /// Dynamic config of this broker.
+    /// A dynamic per-broker config.
     DynamicBroker = 2,
-    /// Dynamic config of all brokers.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker = 3,
     /// File, environment or command line.
     StaticBroker = 4,
     /// The key's default.
     Default = 5,
-    /// Level of a logger.
+    /// A dynamic logger level.
     DynamicBrokerLogger = 6,
     /// Client metrics subscription.
     ClientMetrics = 7,
-    /// Config of the group.
+    /// A dynamic group config.
     Group = 8,
 }
 
 impl Source {
-    /// Code on the wire.
+    /// The wire code.
     pub fn code(self) -> i8 {
         self as i8
     }
 }
 
-/// One config of a resource.
+/// A config entry in a DescribeConfigs response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value; `None` when it has none or must not be shown.
+    /// The value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the value.
     pub source: Source,
-    /// Whether the value must not be shown.
+    /// Whether the value is sensitive and must be hidden.
     pub sensitive: bool,
-    /// Whether it cannot be changed while the server runs.
+    /// Whether the config cannot be updated dynamically.
     pub read_only: bool,
-    /// Type code; 0 when the name is not known.
+    /// The config type code; 0 for an unknown key.
     pub kind: i8,
-    /// What it does, if the name is known.
+    /// The documentation, if the key is known.
     pub doc: Option<&'static str>,
-    /// All settings that apply to the value, the effective one first.
+    /// All settings that could supply the value, in order of precedence.
     pub synonyms: Vec<Provided>,
 }
 
-/// A synonym that has a value.
+/// A config synonym and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provided {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value; `None` when it must not be shown.
+    /// The value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the value.
     pub source: Source,
 }
 
 impl Layers {
-    /// Configs of a topic with these overrides.
+    /// Describes the configs of a topic with these overrides.
     pub fn describe_topic(&self, overrides: &Texts) -> Vec<Described> {
         let effective = effective_topic_texts(self.texts(), overrides);
         let shown = |key: &&Key| !key.internal || overrides.contains_key(key.name);
@@ -93,7 +93,7 @@ impl Layers {
         table::TOPIC.iter().filter(shown).map(describe).collect()
     }
 
-    /// Configs of a group with these configs of its own.
+    /// Describes the configs of a group with these overrides.
     pub fn describe_group(&self, configs: &Texts) -> Vec<Described> {
         let describe = |key: &'static Key| {
             let own = configs.get(key.name).cloned();
@@ -119,7 +119,7 @@ impl Layers {
         table::GROUP.iter().map(describe).collect()
     }
 
-    /// Configs of this broker: all known keys, and unknown keys that are set.
+    /// Describes this broker's configs: all known keys, plus any unknown keys that are set.
     pub fn describe_broker(&self) -> Vec<Described> {
         let known = table::broker_keys().chain(table::BROKER_DYNAMIC_ONLY);
         let is_set = |name: &str| self.texts().contains_key(name);
@@ -142,7 +142,7 @@ impl Layers {
         all
     }
 
-    /// Dynamic configs of all brokers.
+    /// Describes the dynamic cluster-wide defaults.
     pub fn describe_cluster_default(&self) -> Vec<Described> {
         let describe = |(name, text): (&String, &String)| {
             let mut described = match table::broker_key(name) {
@@ -159,7 +159,7 @@ impl Layers {
         self.cluster.iter().map(describe).collect()
     }
 
-    /// The effective text of a broker key.
+    /// The effective raw value of a broker key.
     fn effective(&self, key: &Key) -> Option<String> {
         let set = self.texts().get(key.name);
         set.cloned().or_else(|| key.default_text().map(str::to_owned))
@@ -181,7 +181,7 @@ impl Layers {
         }
     }
 
-    /// Every layer's value of a broker key and its synonyms, beginning with the key's own name.
+    /// The values of a broker key and its synonyms in every layer, starting with the key's own name.
     fn provided(&self, name: &str) -> Vec<Provided> {
         let names = table::broker_synonyms(name);
         let layers = [
@@ -212,7 +212,7 @@ impl Layers {
     }
 }
 
-/// Configs of a client metrics subscription with these configs of its own (KIP-714).
+/// Describes a client metrics subscription with these configs (KIP-714).
 pub fn describe_client_metrics(configs: &Texts) -> Vec<Described> {
     let describe = |key: &'static Key| {
         let own = configs.get(key.name);
@@ -252,7 +252,7 @@ fn source(synonyms: &[Provided]) -> Source {
     synonyms.first().map_or(Source::Default, |first| first.source)
 }
 
-/// The text in the normal form of its type: `a,b` for ` a, b`.
+/// Normalizes a value for its type: ` a, b` becomes `a,b`.
 fn canonical(key: &Key, text: &str) -> String {
     match key.kind {
         Kind::Password => text.to_owned(),

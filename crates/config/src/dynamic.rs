@@ -1,8 +1,8 @@
-//! Static settings with dynamic broker configs on top (KIP-226).
+//! Layers dynamic broker configs over the static settings (KIP-226).
 //!
-//! Precedence: broker, cluster default, static, default. A dynamic value removes the static
-//! values of keys that mean the same in another unit, so a dynamic `log.retention.hours` wins
-//! over a static `log.retention.ms`.
+//! Precedence, highest first: per-broker, cluster-wide default, static, built-in default. A dynamic value hides the
+//! static values of its synonyms in other units, so a dynamic `log.retention.hours` overrides a static
+//! `log.retention.ms`.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub struct Layers {
     pub(crate) cluster: Arc<Texts>,
     pub(crate) broker: Arc<Texts>,
     merged: Arc<Texts>,
-    /// A stored security config that was left out with its whole target.
+    /// A stored security config that was ignored along with the rest of its target's configs.
     lost_security_config: Option<String>,
 }
 
@@ -52,7 +52,7 @@ impl std::fmt::Debug for Layers {
 }
 
 impl Layers {
-    /// Static settings alone.
+    /// Creates layers with only the static settings.
     pub fn new(fixed: Texts) -> Self {
         let fixed = Arc::new(with_node_id(&fixed));
         let none = Arc::new(Texts::new());
@@ -65,12 +65,11 @@ impl Layers {
         }
     }
 
-    /// The same static settings with these dynamic configs, as the metadata log has them.
+    /// Combines the static settings with these dynamic configs from the metadata log.
     ///
-    /// Never fails, because stored configs must not stop a broker: those that are unreadable or
-    /// not dynamic are left out and returned. A combination that breaks a rule leaves out the
-    /// dynamic listeners or else a whole target, cluster default before broker. If a security config
-    /// is lost that way, [`Self::resolved`] fails.
+    /// Never fails, because stored configs must not stop a broker: configs that are invalid or not dynamic are ignored
+    /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored or, failing
+    /// that, an entire target, the cluster default first. If that drops a security config, [`Self::resolved`] fails.
     pub fn with_dynamic(&self, cluster: &Texts, broker: &Texts) -> (Self, Vec<ConfigError>) {
         let mut left_out = Vec::new();
         let cluster = usable(cluster, Target::ClusterDefault, &mut left_out);
@@ -92,8 +91,9 @@ impl Layers {
         let mut layers = valid.unwrap_or_else(|| self.combined(&none, &only_listeners));
         if dynamic_listeners::KEYS.iter().any(|key| layers.broker.get(*key) != broker.get(*key)) {
             left_out.push(ConfigError::rule(
-                "a dynamic config does not fit this node's file, so the listeners that `listeners` and \
-                 `listener.security.protocol.map` add, remove or replace stay closed: set them again, or delete them"
+                "a dynamic config conflicts with this node's static configuration, so the listeners that \
+                 `listeners` and `listener.security.protocol.map` add, remove or replace stay closed: set these \
+                 dynamic configs again, or delete them"
             ));
         }
         let first_lost = |stored: &Texts, kept: &Texts| {
@@ -107,7 +107,8 @@ impl Layers {
         (layers, left_out)
     }
 
-    /// The effective configuration, if dynamic listeners also leave alone what must be static.
+    /// Returns the effective configuration, and also checks that dynamic listeners do not change anything that must
+    /// stay static.
     fn checked(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
         let config = self.config()?;
         if self.broker.keys().any(|name| is_listener_config(name)) {
@@ -134,7 +135,7 @@ impl Layers {
         }
     }
 
-    /// The effective texts of all layers, including sensitive ones.
+    /// The effective raw values across all layers, including sensitive ones.
     pub fn texts(&self) -> &Texts {
         &self.merged
     }
@@ -142,28 +143,29 @@ impl Layers {
     /// The effective configuration.
     ///
     /// # Errors
-    /// The static settings are invalid.
+    /// Fails if the static settings are invalid.
     pub fn config(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
         BrokerConfig::read(&self.merged)
     }
 
-    /// The configuration of [`Self::resolved`].
+    /// Like [`Self::resolved`], but returns only the typed configuration.
     ///
     /// # Errors
-    /// As [`Self::resolved`].
+    /// See [`Self::resolved`].
     pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
         self.resolved(lookup).map(|(config, _)| config)
     }
 
-    /// As [`Self::config`] and [`Self::texts`], with the references in dynamic security configs resolved. Only providers that the static settings
-    /// declare count, so that the operator decides what those who may alter configs can make the node read.
+    /// Returns [`Self::config`] and [`Self::texts`] with config provider references in dynamic security configs
+    /// resolved. Only providers declared in the static settings are used, so the operator controls what a user with
+    /// AlterConfigs permission can make the node read.
     ///
     /// # Errors
-    /// A reference cannot be resolved, the result is invalid, or a stored security config was left out.
+    /// Fails if a reference cannot be resolved, the result is invalid, or a stored security config was ignored.
     pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, Texts), ConfigError> {
         if let Some(name) = &self.lost_security_config {
             return Err(ConfigError::rule(format!(
-                "{name} is not applied, because the dynamic configs that it is stored with are invalid for this node"
+                "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
         }
         let (providers, mut texts) = (Providers::declared(&self.fixed)?, (*self.merged).clone());
@@ -176,14 +178,16 @@ impl Layers {
             texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
             if let Some(provider) = providers.undeclared(text).filter(|_| is_sensitive(name)) {
                 return Err(ConfigError::rule(format!(
-                    "{name} refers to the config provider {provider}, which config.providers of this node's file does not declare"
+                    "{name} refers to config provider {provider}, which is not declared in config.providers in \
+                     this node's configuration file"
                 )));
             }
         }
         Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
-    /// Why a security config has no effect on a node with this configuration, or not for every listener or mechanism.
+    /// The reason a security config has no effect on a node with this configuration, either at all or for some
+    /// listeners or mechanisms.
     pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
         if protection::is_idle(name, self.merged.get(name)?, &config.security) {
             return Some("no listener of this node uses TLS or SASL".to_owned());
@@ -194,8 +198,8 @@ impl Layers {
         })
     }
 
-    /// Whether a security config without effect is still no mistake: it only selects parts of Java, has no prefix, or is for a
-    /// listener that the protocol map has and that may be added later.
+    /// Whether a security config is acceptable despite having no effect: it is Java-specific, has no listener prefix,
+    /// or targets a listener that is in the protocol map and may be added later.
     pub fn tolerates_inert(name: &str, config: &BrokerConfig) -> bool {
         let Some(base) = table::listener_base(name) else { return true };
         let is_named = |listener: &String| {
@@ -214,7 +218,7 @@ impl Layers {
                 .is_some_and(|key| matches!(key.status, Status::Meaningless(_)))
     }
 
-    /// The layers with these as the dynamic configs of a target.
+    /// Returns a copy in which `configs` replaces the dynamic configs of `target`.
     #[must_use]
     pub fn with_target(&self, target: Target, configs: &Texts) -> Self {
         match target {
@@ -230,17 +234,16 @@ impl Layers {
         self.fixed.get("early.start.listeners").is_none_or(is_named)
     }
 
-    /// Configs in effect of a topic with these overrides, and overrides that were left out.
+    /// The effective configs of a topic with these overrides, and the errors of any ignored overrides.
     pub fn topic_config(&self, overrides: &Texts) -> (TopicConfig, Vec<ConfigError>) {
         TopicConfig::resolve(&self.merged, overrides)
     }
 
-    /// Checks that these may become the dynamic configs of a target, before the controller is
-    /// asked to store them.
+    /// Validates `configs` as the new dynamic configs of `target`, before they are sent to the controller.
     ///
     /// # Errors
-    /// A key is not dynamic or not for this target, a value does not fit, or the outcome breaks a
-    /// rule.
+    /// Fails if a key cannot be updated dynamically for this target, a value is invalid, or the result violates a
+    /// cross-key rule.
     pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
         let layers = self.with_target(target, configs);
@@ -253,7 +256,7 @@ impl Layers {
         self.thread_counts(&layers)
     }
 
-    /// A thread count may at most double or halve in one step.
+    /// Checks that no thread count is more than doubled or halved in one update.
     fn thread_counts(&self, new: &Self) -> Result<(), ConfigError> {
         for name in THREAD_COUNTS {
             let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
@@ -274,7 +277,7 @@ impl Layers {
         self.cleaner_threads(new)
     }
 
-    /// The same rule for cleaner threads, with Kafka's error texts.
+    /// Applies the same rule to cleaner threads, with Kafka's error messages.
     fn cleaner_threads(&self, new: &Self) -> Result<(), ConfigError> {
         let name = "log.cleaner.threads";
         let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
@@ -300,13 +303,12 @@ impl Layers {
     }
 }
 
-/// Whether values of this key are lists, which IncrementalAlterConfigs may append to. `resource`
-/// is Kafka's number of the resource type.
+/// Whether the key has type list, which IncrementalAlterConfigs can append to. `resource` is Kafka's resource type id.
 pub fn is_list(resource: i8, name: &str) -> bool {
     let key = match resource {
         2 => table::topic_key(name),
         4 => table::broker_key(name),
-        // As in Kafka's schema, which does not know those of groups and subscriptions.
+        // As in Kafka's config schema, which does not include group and client metrics keys.
         _ => None,
     };
     key.is_some_and(|key| key.kind == crate::key::Kind::List)
@@ -347,16 +349,16 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
         )?;
     }
     refuse(
-        "These configs need a Java class or a feature that Ottla does not have",
+        "These configs require a Java class or a feature that Ottla does not support",
         select(&|name| {
             let text = configs.get(name).map_or("", String::as_str);
-            // The rules between keys know whether a listener needs the others.
+            // Keys that only affect secure listeners are checked later, by the cross-key rules.
             protection::missing(name, text, false).is_some()
         }),
     )
 }
 
-/// The stored configs of a target that can be used.
+/// Returns the stored configs that are valid for `target`.
 fn usable(configs: &Texts, target: Target, left_out: &mut Vec<ConfigError>) -> Texts {
     let mut usable = Texts::new();
     for (name, text) in configs {
@@ -380,7 +382,7 @@ fn overlay(texts: &mut Texts, over: &Texts) {
     }
 }
 
-/// Keeps a dynamic time within the bounds that the static settings give it.
+/// Clamps a dynamic duration to its statically configured bounds.
 fn clamp(texts: &mut Texts, name: &str) {
     let number = |name: &str| -> Option<i64> {
         let text = texts.get(name).map(String::as_str);
@@ -412,7 +414,7 @@ const THREAD_COUNTS: [&str; 4] = [
 const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
 
-/// Key and trust stores, which only the listener prefix may change.
+/// Key store and trust store configs, which can be updated dynamically only with a listener prefix.
 const STORES: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -498,7 +500,7 @@ mod tests {
             let script = format!("listeners={listeners};{map}:{protocol}");
             let outcome = check(Target::Broker, &script);
             assert!(outcome.contains(expected), "{script}: {outcome}");
-            // What reaches the metadata unvalidated costs only the listeners.
+            // Invalid listeners that reach the metadata unvalidated cause only the listener configs to be ignored.
             let stored = texts(&format!("{script};ssl.client.auth=required"));
             let (layers, left_out) = node().with_dynamic(&Texts::new(), &stored);
             assert_eq!(left_out.is_empty(), expected == "fine", "{script}");
@@ -531,7 +533,13 @@ mod tests {
                 (is_open, true),
                 "{old} {protocol}"
             );
-            assert!(left_out.last().unwrap().to_string().contains("does not fit this node's file"));
+            assert!(
+                left_out
+                    .last()
+                    .unwrap()
+                    .to_string()
+                    .contains("conflicts with this node's static configuration")
+            );
         }
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
         for stored in [format!("{map}:SSL"), format!("listeners={own};{invalid}")] {

@@ -1,4 +1,4 @@
-//! Which listeners a dynamic config may add and remove (KIP-226).
+//! Rules for adding and removing listeners through dynamic configs (KIP-226).
 
 use crate::address::{SecurityProtocol, endpoint};
 use crate::broker::{BrokerConfig, Listeners};
@@ -9,13 +9,14 @@ use crate::value::split_list;
 /// The dynamic configs that define listeners.
 pub(crate) const KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 
-/// Whether a config defines listeners. Only the broker itself can validate it, because it depends on its static settings.
+/// Whether a config defines listeners. Only the broker itself can validate such a config, because validity depends on
+/// its static settings.
 pub fn is_listener_config(name: &str) -> bool {
     KEYS.contains(&name)
 }
 
-/// A broker's dynamic configs for the case that its dynamic listeners are invalid. It has the static listeners then, except
-/// those that were removed or replaced, and may be.
+/// The dynamic configs to fall back to when a broker's dynamic listeners are invalid. The broker then uses its static
+/// listeners, minus those that the dynamic configs removed or replaced and were allowed to.
 pub(crate) fn without_additions(fixed: &Texts, dynamic: &Texts) -> Texts {
     let mut rest = dynamic.clone();
     rest.retain(|name, _| !is_listener_config(name));
@@ -51,7 +52,7 @@ pub(crate) fn without_additions(fixed: &Texts, dynamic: &Texts) -> Texts {
     rest
 }
 
-/// Checks that what other nodes and clients rely on is as in the static settings.
+/// Checks that the listeners other nodes and clients rely on still match the static settings.
 pub(crate) fn check_against_static(
     fixed: &BrokerConfig,
     new: &BrokerConfig,
@@ -70,14 +71,15 @@ pub(crate) fn check_against_static(
     let is_kept = |name: &str| new.all.iter().any(|it| it.name == name);
     if let Some(advertised) = old.advertised.iter().find(|it| !is_kept(&it.name)) {
         return fail(format!(
-            "Listener {} is advertised, and cannot be removed dynamically: remove it from the broker's file and restart",
+            "Listener {} is advertised and cannot be removed dynamically: remove it from the broker's \
+             configuration file and restart",
             advertised.name
         ));
     }
     check_unchanged(old, new, |name| old.advertised.iter().any(|it| it.name == name))
 }
 
-/// Checks that listeners which stay, and are selected, keep their protocol and address.
+/// Checks that the selected listeners keep their protocol and address, unless they are removed.
 pub(crate) fn check_unchanged(
     old: &Listeners,
     new: &Listeners,
@@ -90,7 +92,7 @@ pub(crate) fn check_unchanged(
             _ => continue,
         };
         return Err(ConfigError::rule(format!(
-            "{what} cannot be updated for existing listener {}: add a listener with another name",
+            "{what} cannot be updated for existing listener {}: add a listener with a different name",
             before.name
         )));
     }

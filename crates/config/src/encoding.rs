@@ -1,7 +1,7 @@
-//! Decodes the bytes of files and environment variables, whose encoding is not known.
+//! Decodes files and environment variables of unknown encoding.
 //!
-//! Java reads properties files as ISO 8859-1; most editors write UTF-8, and on Windows there are byte-order marks,
-//! UTF-16 and code page 1252. UTF-8 is tried first, since text in other encodings is hardly ever valid UTF-8.
+//! Java reads properties files as ISO 8859-1, most editors write UTF-8, and Windows adds byte-order marks, UTF-16 and
+//! code page 1252. UTF-8 is tried first, since text in other encodings is hardly ever valid UTF-8.
 
 /// Decodes UTF-8, UTF-16 and code page 1252 (ISO 8859-1 with more characters), with or without a byte-order mark. If a
 /// file is not valid UTF-8, the encoding is detected for each line, since several editors may have written it.
@@ -46,7 +46,7 @@ fn latin1(byte: u8) -> char {
     place.and_then(|place| WINDOWS.get(place)).copied().unwrap_or_else(|| char::from(byte))
 }
 
-/// The byte-order mark. It may also be in the middle of a file that was concatenated from others.
+/// The byte-order mark. It can also appear in the middle of a file made by concatenating others.
 pub(crate) const MARK: char = '\u{feff}';
 
 /// Code page 1252 from 0x80 to 0x9F.

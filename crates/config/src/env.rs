@@ -1,12 +1,12 @@
-//! Settings from environment variables, by the rules of container images.
+//! Maps environment variables to settings, following the conventions of Kafka's container images.
 //!
-//! Apache's: `KAFKA_` is removed, the rest becomes lower case, `_` becomes a dot, `__` an underscore and `___` a dash.
-//! Bitnami's begin with `KAFKA_CFG_`. Ignored are variables for the images' own scripts, and those that Kubernetes and
-//! Docker set for a service with the name kafka.
+//! In Apache's image, the `KAFKA_` prefix is removed, the rest is lower-cased, `_` becomes a dot, `__` an underscore
+//! and `___` a dash. Bitnami's image uses the prefix `KAFKA_CFG_`. Variables for the images' own scripts are ignored,
+//! as are those that Kubernetes and Docker set for a service named kafka.
 
 use crate::{key::Fallback, table};
 
-/// Key that a variable sets, if it sets one.
+/// The config key that a variable maps to, if any.
 pub fn key_of(variable: &str) -> Option<String> {
     if NOT_SETTINGS.contains(&variable) {
         return None;
@@ -22,7 +22,8 @@ pub(crate) fn variable_of(key: &str) -> String {
     format!("KAFKA_{}", name.to_uppercase())
 }
 
-/// Key that a variable with this value sets. Empty variables are ignored: compose files have them for unset values.
+/// The config key that a variable with this value sets. Empty variables, which Compose files use for unset values, are
+/// ignored unless the key has a default and accepts an empty value.
 pub(crate) fn setting(variable: &str, value: &str) -> Option<String> {
     let key = key_of(variable).filter(|_| !is_link(variable, value))?;
     let takes_nothing = || {
@@ -32,12 +33,12 @@ pub(crate) fn setting(variable: &str, value: &str) -> Option<String> {
     (!value.trim().is_empty() || takes_nothing()).then_some(key)
 }
 
-/// Whether a variable is written as for Bitnami's image.
+/// Whether a variable uses the prefix of Bitnami's image.
 pub(crate) fn is_bitnami(variable: &str) -> bool {
     variable.starts_with(BITNAMI)
 }
 
-/// Whether it is the address of a service, such as `KAFKA_PORT=tcp://10.0.0.1:9092`.
+/// Whether the variable is a service link, such as `KAFKA_PORT=tcp://10.0.0.1:9092`.
 fn is_link(variable: &str, value: &str) -> bool {
     let of_port = |rest: &str| {
         let rest = rest.trim_start_matches(|char: char| char.is_ascii_digit());
@@ -99,7 +100,7 @@ mod tests {
         check("KAFKA_PORT_9092_TCP_ADDR", "10.0.0.1", None);
         check("KAFKA_BROKER_SERVICE_HOST", "10.0.0.1", None);
         check("KAFKA_SERVICE_PORT_CLIENT", "9092", None);
-        // Unset variables of a compose file.
+        // Unset variables in a Compose file.
         check("KAFKA_ADVERTISED_LISTENERS", "", None);
         check("KAFKA_BROKER_RACK", " ", None);
         check("KAFKA_LOG_CLEANUP_POLICY", "", Some("log.cleanup.policy"));

@@ -1,21 +1,20 @@
-//! Errors of a configuration.
+//! Configuration errors.
 //!
-//! The texts of [`ConfigError`] reach clients in answers to AlterConfigs and CreateTopics, so they
-//! have Kafka's shape. Values of sensitive keys are never part of a text.
+//! [`ConfigError`] messages reach clients in AlterConfigs and CreateTopics responses, so they follow Kafka's format.
+//! They never include the values of sensitive keys.
 
-/// An invalid key, value or combination of them. The operator or client that set it
-/// must change it.
+/// An invalid key, value or combination of values. The operator or client that set it must correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The value does not fit the key.
+    /// The value is invalid for the key.
     #[error("Invalid value {value} for configuration {name}: {reason}")]
     Value {
         /// Name of the key.
         name: String,
         /// The value, or `[hidden]`.
         value: String,
-        /// What is wrong with it.
+        /// The reason the value is invalid.
         reason: String,
     },
     /// A list is empty or contains an empty entry.
@@ -23,24 +22,24 @@ pub enum ConfigError {
     List {
         /// Name of the key.
         name: String,
-        /// What is wrong with it.
+        /// The reason the list is invalid.
         reason: String,
     },
-    /// A key that must be set is not.
+    /// A required key is not set.
     #[error("Missing required configuration \"{name}\" which has no default value.")]
     Missing {
         /// Name of the key.
         name: String,
     },
-    /// There is no key of this name for this kind of resource.
+    /// The key does not exist for this resource type.
     #[error("Unknown {resource} config name: {name}")]
     UnknownName {
         /// `topic` or `group`.
         resource: &'static str,
-        /// The name as it was given.
+        /// The unknown name.
         name: String,
     },
-    /// An error for which Kafka answers INVALID_REQUEST instead of INVALID_CONFIG.
+    /// An error for which Kafka returns INVALID_REQUEST instead of INVALID_CONFIG.
     #[error("{0}")]
     Request(String),
     /// An invalid combination of valid values, or a change that is not allowed.

@@ -1,4 +1,4 @@
-//! Explanations for users: of a single key, and of all keys as a page.
+//! User documentation for config keys: the explanation of one key, and the reference page for all.
 
 use std::fmt::Write;
 
@@ -10,11 +10,11 @@ use crate::{
     suggest, table,
 };
 
-/// Explains a key of a broker, topic, group or client metrics subscription; with settings, also its
-/// value and where it was set.
+/// Explains a broker, topic, group or client metrics key. If `settings` is provided, includes the key's value and
+/// origin.
 ///
 /// # Errors
-/// The name is unknown; the text says so and names the nearest known one.
+/// Fails if the name is unknown. The message suggests the closest known key.
 pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String> {
     let found: Vec<(&str, &Key)> = [
         ("broker", table::broker_key(name)),
@@ -45,27 +45,29 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
     Ok(out)
 }
 
-/// A key of one listener, of Kafka's authorizer, or of a former release.
+/// Explains a listener-prefixed key, an authorizer key, or a key removed from Kafka.
 fn of_others(name: &str, settings: Option<&Settings>) -> Option<String> {
     if let Some(key) = table::listener_base(name).and_then(table::broker_key) {
         let text = explained("broker", key, None);
-        return Some(format!("{name}: for a single listener\n{}{text}", set_to(name, settings)));
+        return Some(format!("{name}: per-listener override\n{}{text}", set_to(name, settings)));
     }
     let reason = match former::what_became_of(name) {
         Some(reason) => format!("no effect: {reason}"),
         None if AUTHORIZER_KEYS.contains(&name) => {
             let effect = match name {
-                "super.users" => "these principals may do everything, as in User:admin;User:broker",
-                _ => "if true, everyone may use a resource that has no ACL",
+                "super.users" => {
+                    "these principals bypass all ACLs, for example User:admin;User:broker"
+                }
+                _ => "if true, everyone may access a resource that has no ACLs",
             };
-            format!("with authorizer.class.name, {effect}")
+            format!("when authorizer.class.name is set, {effect}")
         }
         None => return None,
     };
-    Some(format!("{name}\n{}  here        {reason}\n", set_to(name, settings)))
+    Some(format!("{name}\n{}  status      {reason}\n", set_to(name, settings)))
 }
 
-/// The line with a key's value and where it is set; empty if it is not set.
+/// Formats the line with a key's value and origin; empty if the key is not set.
 fn set_to(name: &str, settings: Option<&Settings>) -> String {
     let setting = settings.and_then(|settings| settings.get(name));
     let line =
@@ -78,7 +80,7 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
         format!("{} ({resource} config, {})", key.name, key.kind.name().to_lowercase()),
         format!("  {}", key.doc),
     ];
-    // The value may be set by a key in another unit.
+    // The value may come from a synonym in another unit.
     let names = table::broker_synonyms(key.name);
     let set = |name: &String| Some((name.clone(), settings?.get(name)?));
     if let Some((name, setting)) = names.iter().find_map(set) {
@@ -88,7 +90,7 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
             && name == key.name
             && !setting.sensitive
         {
-            lines.push(format!("  wrong       {error}"));
+            lines.push(format!("  invalid     {error}"));
         }
     }
     lines.push(format!("  default     {}", default_text(key)));
@@ -96,7 +98,7 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
         lines.push(format!("  allowed     {allowed}"));
     }
     if resource == "broker" {
-        lines.push(format!("  changed     {}", changed(key.scope)));
+        lines.push(format!("  update mode {}", changed(key.scope)));
         let variable = env::variable_of(key.name);
         if env::key_of(&variable).as_deref() == Some(key.name) {
             lines.push(format!("  environment {variable}"));
@@ -106,18 +108,18 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
     if !synonyms.is_empty() {
         lines.push(format!("  inherits    {}", synonyms.join(", then ")));
     }
-    lines.push(format!("  here        {}", status(key)));
+    lines.push(format!("  status      {}", status(key)));
     lines.push(String::new());
     lines.join("\n")
 }
 
-/// The configuration page of the documentation, in Markdown.
+/// Generates the manual's configuration page in Markdown.
 pub fn page() -> String {
     let mut out = String::from(PREFACE);
     for area in table::BROKER {
         section(&mut out, area.title, area.keys, true);
     }
-    section(&mut out, "Dynamic broker configs only", table::BROKER_DYNAMIC_ONLY, true);
+    section(&mut out, "Dynamic-only broker configs", table::BROKER_DYNAMIC_ONLY, true);
     section(&mut out, "Topic configs", table::TOPIC, false);
     section(&mut out, "Group configs", table::GROUP, false);
     section(&mut out, "Client metrics subscriptions", table::CLIENT_METRICS, false);
@@ -129,8 +131,8 @@ fn section(out: &mut String, title: &str, keys: &[Key], broker: bool) {
     // Writing to a String cannot fail.
     let _ = write!(
         out,
-        "\n## {title}\n\n| Key | Type | Default | Allowed | {last} | What it does |\n\
-         |---|---|---|---|---|---|\n"
+        "\n## {title}\n\n| Key | Type | Default | Valid values | {last} | Description \
+         |\n|---|---|---|---|---|---|\n"
     );
     for key in keys {
         let last = if broker { key.scope.name().to_owned() } else { inherits(key) };
@@ -162,7 +164,7 @@ fn inherits(key: &Key) -> String {
 
 fn default_text(key: &Key) -> String {
     match key.default {
-        Fallback::Required => "must be set".to_owned(),
+        Fallback::Required => "required".to_owned(),
         Fallback::Null => "none".to_owned(),
         Fallback::Text("") => "empty".to_owned(),
         Fallback::Text("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
@@ -179,12 +181,14 @@ fn allowed(check: Check) -> Option<String> {
         Check::Between(min, max) => Some(format!("{min} to {max}")),
         Check::BetweenF(min, max) => Some(format!("{min} to {max}")),
         Check::OneOf(words) => Some(words.join(", ")),
-        Check::OneOfAnyCase(words) => Some(format!("{} in upper or lower case", words.join(", "))),
-        Check::NonEmpty => Some("not empty".to_owned()),
-        Check::List { of: [], empty: true } => Some("repeats count once".to_owned()),
-        Check::List { of: [], empty: false } => Some("not empty, repeats count once".to_owned()),
-        Check::List { of, empty: true } => Some(format!("any of {}", of.join(", "))),
-        Check::List { of, empty: false } => Some(format!("some of {}", of.join(", "))),
+        Check::OneOfAnyCase(words) => Some(format!("{} (case-insensitive)", words.join(", "))),
+        Check::NonEmpty => Some("non-empty".to_owned()),
+        Check::List { of: [], empty: true } => Some("any list; duplicates are ignored".to_owned()),
+        Check::List { of: [], empty: false } => {
+            Some("non-empty list; duplicates are ignored".to_owned())
+        }
+        Check::List { of, empty: true } => Some(format!("zero or more of {}", of.join(", "))),
+        Check::List { of, empty: false } => Some(format!("one or more of {}", of.join(", "))),
         Check::GzipLevel => Some("1 to 9, or -1".to_owned()),
         Check::ThrottledReplicas => Some("*, or partition:broker entries".to_owned()),
         Check::Voters => Some("id@host:port entries".to_owned()),
@@ -197,9 +201,9 @@ fn allowed(check: Check) -> Option<String> {
 
 fn changed(scope: Scope) -> &'static str {
     match scope {
-        Scope::ReadOnly => "only before the start",
-        Scope::PerBroker => "while running, for one broker",
-        Scope::ClusterWide => "while running, for one broker or for all",
+        Scope::ReadOnly => "read-only (requires a restart)",
+        Scope::PerBroker => "per-broker (dynamic)",
+        Scope::ClusterWide => "cluster-wide or per-broker (dynamic)",
     }
 }
 
@@ -207,14 +211,15 @@ fn status(key: &Key) -> String {
     match key.status {
         Status::Refused(feature) if key.is_of_secure_listeners() => {
             format!(
-                "no effect while all listeners are PLAINTEXT; otherwise a value other than Kafka's own needs {feature}, and the node refuses to start"
+                "no effect while all listeners are PLAINTEXT; otherwise any value other than Kafka's built-in \
+                 ones requires {feature}, and the node refuses to start"
             )
         }
-        Status::Used => "has this effect".to_owned(),
+        Status::Used => "supported".to_owned(),
         Status::Meaningless(reason) => format!("no effect: {reason}"),
-        Status::NotYet(feature) => format!("no effect, since this is not supported yet: {feature}"),
+        Status::NotYet(feature) => format!("no effect: {feature} is not supported yet"),
         Status::Refused(feature) => {
-            format!("a node with this setting refuses to start, because it needs {feature}")
+            format!("the node refuses to start with this setting, because it requires {feature}")
         }
     }
 }
@@ -227,29 +232,31 @@ fn capitalized(text: &str) -> String {
 const PREFACE: &str = "\
 # Configuration
 
-<!-- Made from the table in crate ottla-config: UPDATE_EXPECT=1 cargo test -p ottla-config -->
+<!-- Generated from the table in crate ottla-config: UPDATE_EXPECT=1 cargo test -p ottla-config -->
 
-Ottla reads Kafka's `server.properties` unchanged. Values come from these sources, of which later
-ones override earlier ones: the default below, the file, environment variables (`KAFKA_NODE_ID=1` or
-`KAFKA_CFG_NODE_ID=1` sets `node.id`: a dot is written `_`, an underscore `__`, a dash `___`),
-`--override KEY=VALUE`, and dynamic configs. `ottla config explain KEY` shows what a key does and where
-it is set; `ottla config check FILE` shows the errors and warnings of a file without starting a node.
+Ottla reads Kafka's `server.properties` unchanged. Values come from the following sources, in
+increasing order of precedence: the defaults below, the file, environment variables,
+`--override KEY=VALUE`, and dynamic configs. `KAFKA_NODE_ID=1` or `KAFKA_CFG_NODE_ID=1` sets `node.id`;
+in a variable name, write `_` for a dot, `__` for an underscore and `___` for a dash.
+`ottla config explain KEY` describes a key and shows where it is set. `ottla config check FILE`
+reports a file's errors and warnings without starting a node.
 
-The file may be saved as UTF-8, UTF-16 or ISO 8859-1. Values may refer to `${env:NAME}` and
-`${file:/path:key}`. Keys without effect here, also those of former releases, are accepted and
-logged once at the start. A node refuses to start with a key that needs a security feature which is not
-supported yet, and with a misspelt key that decides where it listens or keeps its data. Without a file
-Ottla is a broker and controller on 127.0.0.1:9092 whose internal topics have one replica; with a file
-that has no `listeners` it listens on loopback only.
+The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
+`${file:/path:key}` references. Keys that have no effect in Ottla, including keys removed from Kafka,
+are accepted and logged once at startup. A node refuses to start if a key requires an unsupported
+security feature, or if a key that controls its listeners or data directories is misspelled. Without a
+file, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with replication factor 1 for
+internal topics. If the file does not set `listeners`, it listens on loopback only.
 
 ## Containers
 
-The variables of Apache's and Bitnami's images for Kafka work unchanged. `CLUSTER_ID`, or
-`KAFKA_KRAFT_CLUSTER_ID`, is the cluster id with which a node formats its directories if they are empty:
-set the same id on all nodes. `STORAGE_FORMAT_ARGS` sets further arguments of `ottla storage format`,
-such as `--standalone`. Without `KAFKA_LISTENERS` a node listens on every interface at the ports of
-`KAFKA_ADVERTISED_LISTENERS`. A single broker that was configured for ZooKeeper starts as a cluster of
-its own; several need `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and `CLUSTER_ID` instead.
+The environment variables of the Apache and Bitnami Kafka images work unchanged. A node formats its
+directories, if they are empty, with the cluster id from `CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`; set
+the same id on all nodes. `STORAGE_FORMAT_ARGS` passes extra arguments to `ottla storage format`, such
+as `--standalone`. Without `KAFKA_LISTENERS`, a node listens on all interfaces at the ports in
+`KAFKA_ADVERTISED_LISTENERS`. A single broker configured for ZooKeeper starts as a one-node KRaft
+cluster; a multi-broker cluster must set `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and
+`CLUSTER_ID` instead.
 ";
 
 #[cfg(test)]
@@ -271,20 +278,20 @@ mod tests {
             explain("compression.type", Some(&loaded.settings)).unwrap(),
             "\
 compression.type (broker config, string)
-  Codec in which batches are stored; producer keeps what the producer chose.
+  The compression codec for stored batches; producer retains the codec that the producer used.
   set to      zstd (s.properties:6)
   default     producer
   allowed     uncompressed, zstd, lz4, snappy, gzip, producer
-  changed     while running, for one broker or for all
+  update mode cluster-wide or per-broker (dynamic)
   environment KAFKA_COMPRESSION_TYPE
-  here        has this effect
+  status      supported
 
 compression.type (topic config, string)
-  Codec in which batches are stored; producer keeps what the producer chose.
+  The compression codec for stored batches; producer retains the codec that the producer used.
   default     producer
   allowed     uncompressed, zstd, lz4, snappy, gzip, producer
   inherits    compression.type
-  here        has this effect
+  status      supported
 "
         );
         assert_eq!(
@@ -294,9 +301,9 @@ compression.type (topic config, string)
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "the page is a file of the repository")]
+    #[expect(clippy::disallowed_methods, reason = "the page is checked into the repository")]
     fn the_page_is_current() {
-        // Set UPDATE_EXPECT=1 to write it.
+        // Set UPDATE_EXPECT=1 to regenerate the page.
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
         let current = page();
         if std::env::var_os("UPDATE_EXPECT").is_some() {

@@ -1,8 +1,8 @@
-//! Keys of former Kafka releases, with the reason why they have no effect.
+//! Keys removed from Kafka, with the reason each has no effect.
 //!
-//! They are reported as a notice and never as an error, since the configuration also works without them.
+//! They produce a notice, never an error, since the configuration works without them.
 
-/// Why a key has no effect any more, if a former release had it.
+/// The reason a removed key has no effect, or `None` if `name` is not a removed key.
 pub(crate) fn what_became_of(name: &str) -> Option<&'static str> {
     let found = FORMER.iter().find(|(known, _)| match known.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix),
@@ -13,13 +13,16 @@ pub(crate) fn what_became_of(name: &str) -> Option<&'static str> {
 
 const ZOOKEEPER: &str = "ZooKeeper mode was removed in Kafka 4.0";
 const REMOVED: &str = "it was removed in Kafka 4.0";
-const ONE_FORMAT: &str = "it was removed in Kafka 4.0; there is one format";
-const LISTENERS: &str = "it was removed in Kafka 3.0; listeners and advertised.listeners say where";
+const ONE_FORMAT: &str = "it was removed in Kafka 4.0; only message format v2 is supported";
+const LISTENERS: &str = "it was removed in Kafka 3.0; use listeners and advertised.listeners";
 
-/// Names, or prefixes followed by a star.
+/// Key names, or prefixes followed by `*`, each with its reason.
 const FORMER: &[(&str, &str)] = &[
     ("zookeeper.*", ZOOKEEPER),
-    ("password.encoder.*", "it was for secrets in ZooKeeper, which was removed in Kafka 4.0"),
+    (
+        "password.encoder.*",
+        "it encrypted secrets stored in ZooKeeper, and ZooKeeper mode was removed in Kafka 4.0",
+    ),
     ("broker.id.generation.enable", "it was removed in Kafka 4.0; set node.id"),
     ("reserved.broker.max.id", "it was removed in Kafka 4.0; set node.id"),
     ("control.plane.listener.name", "it was removed in Kafka 4.0; use controller.listener.names"),
@@ -36,7 +39,7 @@ const FORMER: &[(&str, &str)] = &[
     ("leader.imbalance.per.broker.percentage", REMOVED),
     (
         "offsets.commit.required.acks",
-        "it was removed in Kafka 4.0; commits are made as with acks=all",
+        "it was removed in Kafka 4.0; offset commits always use acks=all",
     ),
     (
         "delegation.token.master.key",

@@ -1,8 +1,9 @@
-//! Login modules in a file of JAAS, which Kafka's users name in `KAFKA_OPTS`:
+//! Reads login modules from the JAAS file named in `KAFKA_OPTS`:
 //! `-Djava.security.auth.login.config=/etc/kafka/kafka_server_jaas.conf`.
 //!
-//! Its section `KafkaServer` has the modules of all listeners, and `NAME.KafkaServer` those of one. They become
-//! settings `listener.name.NAME.MECHANISM.sasl.jaas.config`, unless there are such settings. `KafkaClient` is for tools.
+//! The `KafkaServer` section applies to all listeners, and `NAME.KafkaServer` to one. Their modules become
+//! `listener.name.NAME.MECHANISM.sasl.jaas.config` settings, unless a JAAS config is already set. `KafkaClient` is used
+//! by tools.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -13,10 +14,10 @@ use crate::{java_options::SystemProperties, provider::Lookup, settings::Texts};
 const CLIENT: &str = "KafkaClient";
 const SERVER: &str = "KafkaServer";
 
-/// A key, its value, and the number of the section's first line.
+/// A key, its value, and the line number where its section starts.
 pub(crate) type Setting = (String, String, usize);
 
-/// The first module of the section for clients that has this mechanism.
+/// Returns the first module in the `KafkaClient` section that supports `mechanism`.
 pub(crate) fn client_module(
     path: &str,
     java: &SystemProperties,
@@ -32,10 +33,10 @@ pub(crate) fn client_module(
     })
 }
 
-/// The settings that follow from a file, for listeners that have none.
+/// Derives `sasl.jaas.config` settings from a JAAS file, for the listeners that have none.
 ///
 /// # Errors
-/// The file cannot be read. The text has none of its values.
+/// Fails if the file is unreadable or malformed. The message never includes values from the file.
 pub(crate) fn settings(
     path: &str,
     java: &SystemProperties,
@@ -63,7 +64,7 @@ pub(crate) fn settings(
                 if keys.iter().any(|key| texts.contains_key(key)) {
                     continue;
                 }
-                // As in Kafka, the users of all PlainLoginModules count.
+                // As in Kafka, the users of all PlainLoginModules are combined.
                 match found.iter_mut().find(|(other, ..)| other == key) {
                     Some((_, modules, _)) => modules.extend([" ", module]),
                     None => found.push((key.clone(), module.clone(), section.line)),
@@ -74,7 +75,7 @@ pub(crate) fn settings(
     Ok(found)
 }
 
-/// The mechanisms that a module is for, in lower case.
+/// The mechanisms that a module supports, in lower case.
 fn mechanisms(module: &str) -> &'static [&'static str] {
     let class = module.split_whitespace().next().unwrap_or_default();
     match class.rsplit('.').next().unwrap_or_default() {
@@ -88,14 +89,14 @@ fn mechanisms(module: &str) -> &'static [&'static str] {
 
 struct Section {
     name: String,
-    /// Number of its first line, from 1.
+    /// The 1-based line number where the section starts.
     line: usize,
-    /// Each with its semicolon, as `sasl.jaas.config` wants it.
+    /// The login modules, each with the trailing semicolon that `sasl.jaas.config` requires.
     modules: Vec<String>,
 }
 
-/// Splits a file at what JAAS gives a meaning: `name { module; module; };`, with Java's comments and quotes. Errors have
-/// numbers of lines and no names: if a quote is missing, a name may be a piece of a password.
+/// Parses a file into JAAS sections, `name { module; module; };`, honoring Java's comments and quoting. Errors report
+/// line numbers but no names: if a quote is missing, a name may be part of a password.
 fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
     let mut sections = Vec::new();
     let (mut open, mut word, mut line): (Option<Section>, String, usize) = (None, String::new(), 1);
@@ -114,7 +115,7 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
                 }
                 word.push(' ');
             }
-            // For Java one slash is enough.
+            // In Java, a single slash starts a line comment.
             ('/', _) => while rest.next_if(|&next| next != '\n').is_some() {},
             ('"' | '\'', _) => {
                 let mut inside = quoted(&mut rest, char, &mut line);
@@ -133,7 +134,7 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
                 section.modules.push(format!("{};", std::mem::take(&mut word).trim()));
             }
             ('}', Some(_)) if !word.trim().is_empty() => {
-                return Err(format!("in line {line} a login module does not end with a semicolon"));
+                return Err(format!("line {line}: a login module does not end with a semicolon"));
             }
             ('}', Some(_)) => {
                 sections.extend(open.take());
@@ -145,12 +146,14 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
         }
     }
     match open {
-        Some(section) => Err(format!("the section of line {} has no end", section.line)),
+        Some(section) => {
+            Err(format!("the section starting at line {} has no closing brace", section.line))
+        }
         None => Ok(sections),
     }
 }
 
-/// The text up to the closing quote, or as in Java up to the end of the line, with its escapes.
+/// Reads a quoted string up to the closing quote or, as in Java, the end of the line. Preserves escapes.
 fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) -> String {
     let mut inside = String::new();
     while let Some(next) = rest.next_if(|next| !['\n', '\r'].contains(next)) {
@@ -158,7 +161,7 @@ fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) -> Stri
             break;
         }
         let escaped = rest.next_if(|_| next == '\\');
-        // Java expands a value after it has removed the backslashes.
+        // Java expands properties in a value after removing the backslashes.
         inside.extend((!matches!(escaped, Some('$' | '{' | '}'))).then_some(next));
         inside.extend(escaped);
         *line += usize::from(escaped == Some('\n'));
@@ -225,10 +228,13 @@ mod tests {
     #[test]
     fn a_damaged_file_is_named_by_its_line() {
         let error = |file| found(file, &[("listeners", "A://:1")]).unwrap_err();
-        assert_eq!(error("\nKafkaServer { a required;"), "the section of line 2 has no end");
+        assert_eq!(
+            error("\nKafkaServer { a required;"),
+            "the section starting at line 2 has no closing brace"
+        );
         assert_eq!(
             error("KafkaServer { a required p=\"secret\" };"),
-            "in line 1 a login module does not end with a semicolon"
+            "line 1: a login module does not end with a semicolon"
         );
         assert!(found("", &[]).unwrap().is_empty());
     }
@@ -243,10 +249,10 @@ mod tests {
         assert_eq!(modules("a required b='x;y' c=\"1;\n;"), ["a required b='x;y' c=\"1;\";"]);
         assert_eq!(modules("a/* ; */required/ ; }\n;"), ["a required;"]);
         let error = sections("A { a b=\"\\\n\"; c }", &java()).err().unwrap();
-        assert_eq!(error, "in line 2 a login module does not end with a semicolon");
+        assert_eq!(error, "line 2: a login module does not end with a semicolon");
     }
 
-    /// Runs a check with random numbers that can be repeated.
+    /// Runs `check` repeatedly with a seeded, reproducible random generator.
     fn with_random(test: &str, check: impl Fn(&mut Random)) {
         let seed = seed(7);
         let command = format!("OTTLA_SEED={seed} cargo test -p ottla-config --lib {test}");

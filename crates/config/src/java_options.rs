@@ -11,7 +11,7 @@ const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 const TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const TRUST_STORE_PASSWORD: &str = "javax.net.ssl.trustStorePassword";
 
-/// How the properties begin that change authentication or TLS in a JVM.
+/// Prefixes of the system properties that affect authentication or TLS in a JVM.
 const SECURITY_PREFIXES: [&str; 11] = [
     "java.security.",
     "javax.security.",
@@ -26,19 +26,20 @@ const SECURITY_PREFIXES: [&str; 11] = [
     "org.apache.kafka.sasl.",
 ];
 
-/// The path and password of `-Djavax.net.ssl.trustStore` in `KAFKA_OPTS`: the trust store of every connection that has no other.
+/// The path and password of `-Djavax.net.ssl.trustStore` in `KAFKA_OPTS`: the default trust store for connections that
+/// configure none.
 pub fn java_trust_store(lookup: &dyn Lookup) -> Option<(String, Option<Secret>)> {
     let java = SystemProperties::read(&lookup.env("KAFKA_OPTS")?, lookup);
     let get = |name| java.0.get(name).map(|text| unquoted(text)).filter(|text| !text.is_empty());
     Some((get(TRUST_STORE)?.to_owned(), get(TRUST_STORE_PASSWORD).map(Secret::from)))
 }
 
-/// The system properties that a JVM would have.
+/// The system properties that a JVM started with these options would have.
 #[derive(Default)]
 pub(crate) struct SystemProperties(BTreeMap<String, String>);
 
 impl SystemProperties {
-    /// Reads the value of `KAFKA_OPTS`.
+    /// Parses the value of `KAFKA_OPTS`.
     pub(crate) fn read(options: &str, lookup: &dyn Lookup) -> Self {
         let fixed = [("/", "/"), ("file.separator", "/"), ("java.io.tmpdir", "/tmp")];
         let mut all: BTreeMap<_, _> = fixed.map(|(name, text)| (name.into(), text.into())).into();
@@ -57,7 +58,7 @@ impl SystemProperties {
     /// Path of the JAAS file, if there is one.
     pub(crate) fn jaas_file(&self) -> Option<&str> {
         let path = unquoted(self.0.get(JAAS_FILE)?);
-        // Java takes `==` for: this file and no other.
+        // In Java, `==` means that only this file is used.
         let path = unquoted(path.strip_prefix('=').unwrap_or(path));
         Some(path.strip_prefix("file:").unwrap_or(path)).filter(|path| !path.is_empty())
     }
@@ -76,21 +77,21 @@ impl SystemProperties {
                     JAAS_FILE | CHECK_REVOCATION | TRUST_STORE | TRUST_STORE_PASSWORD => {
                         return None;
                     }
-                    // Ottla detects the type, and always uses distribution points.
+                    // Ottla detects the store type automatically and always uses distribution points.
                     "javax.net.ssl.trustStoreType" | "com.sun.security.enableCRLDP" => return None,
                     "java.security.krb5.conf" => "set the environment variable KRB5_CONFIG instead",
                     _ if name.starts_with("jdk.tls.") || name.starts_with("https.") => {
-                        "ssl.enabled.protocols and ssl.cipher.suites restrict TLS"
+                        "use ssl.enabled.protocols and ssl.cipher.suites to restrict TLS"
                     }
-                    _ => "it configures a JVM, and Ottla has none",
+                    _ => "it configures the JVM, which Ottla does not use",
                 };
                 Some((name, reason))
             },
         )
     }
 
-    /// Replaces each `${name}` in the inside of a quoted JAAS value, as Java does; `None` if a property is not set, or if
-    /// nothing is left. References to the built-in config providers stay for them.
+    /// Expands each `${name}` in the contents of a quoted JAAS value, as Java does. Returns `None` if a property is not
+    /// set or the value expands to nothing. References to the built-in config providers are left for them to resolve.
     pub(crate) fn expand(&self, quoted: &str) -> Option<String> {
         let (mut expanded, mut rest) = (String::new(), quoted);
         while let Some((before, after)) = rest.split_once("${") {

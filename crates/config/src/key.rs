@@ -1,45 +1,45 @@
-//! The description of a configuration key: name, type, default, allowed values, scope and status.
+//! The definition of a config key: name, type, default, valid values, update mode and support status.
 //!
 //! The keys themselves are in [`crate::table`].
 
-/// One configuration key. Rows are written with the builder functions below, as constants.
+/// A config key definition. Table rows are constants built with the builder methods below.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Name as it is written in a file.
+    /// The key name.
     pub name: &'static str,
-    /// Type of its value.
+    /// The value type.
     pub kind: Kind,
-    /// Value when it is not set.
+    /// The default value.
     pub default: Fallback,
     /// The allowed values.
     pub check: Check,
-    /// Kafka's rating of its importance.
+    /// The importance level that Kafka assigns to the key.
     pub importance: Importance,
-    /// Whether it can be changed while the server runs.
+    /// The dynamic update mode.
     pub scope: Scope,
-    /// Whether this server supports it.
+    /// Whether Ottla supports the key.
     pub status: Status,
     /// Hidden from documentation and DescribeConfigs unless it is set.
     pub internal: bool,
-    /// Description, one sentence.
+    /// A short description.
     pub doc: &'static str,
-    /// Broker keys that provide the default of a topic or group key, first one first.
+    /// Broker keys that provide the default of a topic or group key, in order of precedence.
     pub synonyms: &'static [Synonym],
 }
 
-/// Type of a value; the discriminant is the code in DescribeConfigs answers (KIP-569).
+/// The type of a config value. The discriminant is the code in DescribeConfigs responses (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum Kind {
     /// `true` or `false`.
     Boolean = 1,
-    /// Text.
+    /// A string.
     String = 2,
-    /// 32-bit number.
+    /// A 32-bit integer.
     Int = 3,
-    /// 16-bit number.
+    /// A 16-bit integer.
     Short = 4,
-    /// 64-bit number.
+    /// A 64-bit integer.
     Long = 5,
     /// Floating point number.
     Double = 6,
@@ -47,7 +47,7 @@ pub enum Kind {
     List = 7,
     /// Name of a Java class.
     Class = 8,
-    /// Secret text.
+    /// A sensitive string.
     Password = 9,
 }
 
@@ -57,7 +57,7 @@ impl Kind {
         self as i8
     }
 
-    /// Name as Kafka's documentation and error messages write it.
+    /// The type name used in Kafka's documentation and error messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Boolean => "BOOLEAN",
@@ -73,50 +73,50 @@ impl Kind {
     }
 }
 
-/// The value of a key that is not set.
+/// The default of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
-    /// It must be set.
+    /// There is no default; the key must be set.
     Required,
-    /// It has no value.
+    /// The default is null.
     Null,
-    /// This text.
+    /// The default is this string, parsed as the key's type.
     Text(&'static str),
 }
 
-/// Restrictions on the values of a type.
+/// A validator for a key's values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Check {
-    /// Every value of the type.
+    /// Any value of the type.
     Any,
     /// At least this number.
     AtLeast(i64),
-    /// Between these numbers, both included.
+    /// An integer in this inclusive range.
     Between(i64, i64),
-    /// Between these fractions, both included.
+    /// A floating-point number in this inclusive range.
     BetweenF(f64, f64),
-    /// One of these words.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
-    /// One of these words in upper or lower case.
+    /// One of these strings, ignoring case.
     OneOfAnyCase(&'static [&'static str]),
-    /// Not the empty text.
+    /// A non-empty string.
     NonEmpty,
-    /// A list without empty entries, in which repeats count once; of these words, or of any when there are none.
+    /// A list without empty entries. Duplicates are ignored.
     List {
-        /// Allowed entries; none means any.
+        /// The allowed entries; if empty, any entry is allowed.
         of: &'static [&'static str],
         /// Whether the list may be empty.
         empty: bool,
     },
     /// 1 to 9, or -1.
     GzipLevel,
-    /// `*`, or entries `partition:broker`.
+    /// `*`, or `partition:broker` entries.
     ThrottledReplicas,
-    /// Entries `id@host:port`.
+    /// `id@host:port` entries.
     Voters,
-    /// Entries `host:port`.
+    /// `host:port` entries.
     HostPorts,
-    /// `earliest`, `latest`, or `by_duration:` and an ISO 8601 duration (KIP-932).
+    /// `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration (KIP-932).
     ShareOffsetReset,
     /// `none`, or `host:port`.
     HttpListener,
@@ -124,7 +124,7 @@ pub enum Check {
     OtlpEndpoint,
 }
 
-/// Importance of a key, by Kafka's rating.
+/// The importance level that Kafka assigns to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Importance {
     /// Important for most installations.
@@ -135,19 +135,19 @@ pub enum Importance {
     Low,
 }
 
-/// Whether and how a key can be changed while the server runs (KIP-226).
+/// The dynamic update mode of a key (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Only in the file, before the start.
+    /// Static: a change requires a restart.
     ReadOnly,
-    /// For one broker.
+    /// Can be updated dynamically for each broker.
     PerBroker,
-    /// For one broker or for all.
+    /// Can be updated dynamically for each broker or as a cluster-wide default.
     ClusterWide,
 }
 
 impl Scope {
-    /// Name as Kafka's documentation writes it.
+    /// The name used in Kafka's documentation.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadOnly => "read-only",
@@ -157,17 +157,17 @@ impl Scope {
     }
 }
 
-/// Whether this server supports a key.
+/// Whether Ottla supports a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It works as described.
+    /// The key works as described.
     Used,
-    /// Accepted without effect, for this reason.
+    /// The key is accepted but has no effect, for this reason.
     Meaningless(&'static str),
-    /// Accepted without effect until this feature exists.
+    /// The key is accepted but has no effect until this feature is implemented.
     NotYet(&'static str),
-    /// The node refuses to start with a value other than the default, because this feature does not exist.
-    /// Keys [of secure listeners](Key::is_of_secure_listeners) are accepted, since the listener itself is refused.
+    /// The node refuses to start with a non-default value, because this feature is not supported. Keys that [only
+    /// affect secure listeners](Key::is_of_secure_listeners) are accepted as long as no listener uses TLS or SASL.
     Refused(&'static str),
 }
 
@@ -183,11 +183,11 @@ pub struct Synonym {
 /// Conversion from a broker key's unit to a topic key's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Convert {
-    /// Taken as it is.
+    /// No conversion.
     Same,
-    /// Hours become milliseconds.
+    /// Hours to milliseconds.
     Hours,
-    /// Minutes become milliseconds.
+    /// Minutes to milliseconds.
     Minutes,
 }
 
@@ -232,12 +232,12 @@ starters! {
 }
 
 impl Key {
-    /// Whether its value must never be shown.
+    /// Whether the key's value must be hidden.
     pub fn is_sensitive(&self) -> bool {
         matches!(self.kind, Kind::Password)
     }
 
-    /// Whether it only affects listeners with TLS or SASL.
+    /// Whether the key only affects listeners that use TLS or SASL.
     pub fn is_of_secure_listeners(&self) -> bool {
         let others =
             ["connections.max.reauth.ms", "delegation.token.secret.key", "security.providers"];
@@ -245,7 +245,7 @@ impl Key {
         prefixes.iter().any(|prefix| self.name.starts_with(prefix)) || others.contains(&self.name)
     }
 
-    /// Text of the default, if it has one.
+    /// The default as a string, if there is one.
     pub fn default_text(&self) -> Option<&'static str> {
         match self.default {
             Fallback::Text(text) => Some(text),

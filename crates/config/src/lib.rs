@@ -1,19 +1,16 @@
-//! The table of all Kafka configuration keys, and the loading, checking and explaining of configurations.
+//! The table of all Kafka config keys, with code to load, validate and explain configurations.
 //!
-//! [`load`] turns a `server.properties`, the environment and the command line into a typed
-//! [`BrokerConfig`]; [`Layers`] puts dynamic configs on top, checks changes and answers
-//! DescribeConfigs; [`TopicConfig`] has the effective configs of a topic; [`explain()`] and [`page`] make
-//! texts for users.
+//! [`load`] turns a `server.properties` file, the environment and the command line into a typed [`BrokerConfig`].
+//! [`Layers`] applies dynamic configs on top, validates changes and serves DescribeConfigs. [`TopicConfig`] holds a
+//! topic's effective configs. [`explain()`] and [`page`] generate user documentation.
 //!
-//! The crate opens no files, reads no environment variables and logs nothing: texts are passed as
-//! arguments, references to other files are resolved by [`Lookup`], and log messages are returned
-//! as [`Notice`]s.
+//! The crate opens no files, reads no environment variables and logs nothing: inputs are passed as arguments,
+//! references to other files are resolved through [`Lookup`], and log messages are returned as [`Notice`]s.
 
 #![doc = include_str!("../README.md")]
 #![allow(
     clippy::indexing_slicing,
-    reason = "configuration is read from texts with str methods; the one indexed algorithm, the \
-              edit distance, indexes rows it has just built"
+    reason = "configs are parsed with str methods; only the edit distance indexes, and only into rows it has just built"
 )]
 
 mod address;

@@ -1,7 +1,7 @@
-//! Loads a node's configuration from file, environment and command line.
+//! Loads a node's configuration from the file, the environment and the command line.
 //!
-//! Later sources win: built-in values (only without a file), file, environment, command line.
-//! All errors are reported together. Warnings become [`Notice`]s, which are logged once at the start.
+//! In increasing order of precedence: built-in defaults (only without a file), file, environment, command line. All
+//! errors are reported together. Warnings become [`Notice`]s, which are logged once at startup.
 
 use std::{fmt, sync::Arc};
 
@@ -24,9 +24,9 @@ use crate::{
 /// The sources of a configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
-    /// Path and text of the file, if there is one.
+    /// The path and contents of the file, if there is one.
     pub file: Option<(String, String)>,
-    /// Environment variables; only those that begin with `KAFKA_` matter.
+    /// Environment variables; only those starting with `KAFKA_` are used.
     pub env: Vec<(String, String)>,
     /// `--override` pairs in the order they were given.
     pub overrides: Vec<(String, String)>,
@@ -39,7 +39,7 @@ pub struct Input {
 pub struct Loaded {
     /// All keys that are set, with their origins.
     pub settings: Settings,
-    /// What the node runs with.
+    /// The typed configuration.
     pub config: BrokerConfig,
     /// Warnings and notes for the log.
     pub notices: Vec<Notice>,
@@ -66,12 +66,12 @@ impl fmt::Display for Rejected {
     }
 }
 
-/// An error, and where its key is set.
+/// An error and the origin of the offending setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Where the key is set, if the error is about a single key.
+    /// Where the key was set, if the error concerns a single key.
     pub origin: Option<Origin>,
-    /// What is wrong.
+    /// The error.
     pub error: ConfigError,
 }
 
@@ -84,41 +84,41 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A warning or note for the log at the start. Its text is one line.
+/// A one-line warning or note to log at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
     /// An unknown key.
     Unknown {
-        /// Its name.
+        /// The key name.
         name: String,
         /// Where it was set.
         origin: Origin,
         /// A known key with a similar name.
         nearest: Option<&'static str>,
     },
-    /// A key that has no effect here.
+    /// A key that has no effect in Ottla.
     Inert {
-        /// Its name.
+        /// The key name.
         name: String,
         /// Where it was set.
         origin: Origin,
-        /// Why.
+        /// The reason it has no effect.
         reason: String,
     },
-    /// A key that is set twice in the file; the last value applies.
+    /// A key that is set more than once in the file; the last value applies.
     Repeated {
-        /// Its name.
+        /// The key name.
         name: String,
-        /// Where it is set again.
+        /// The location of the repeated setting.
         origin: Origin,
     },
-    /// The file names no listeners.
+    /// The file does not set `listeners`.
     Loopback {
-        /// The listeners that are used.
+        /// The loopback listeners used instead.
         listeners: String,
     },
-    /// There is no file.
+    /// There is no configuration file.
     NoFile,
     /// Valid settings that are probably a mistake.
     Doubtful(String),
@@ -141,22 +141,22 @@ impl fmt::Display for Notice {
             }
             Self::Loopback { listeners } => write!(
                 f,
-                "listeners is not set: listening on {listeners} only; set listeners to be reached \
-                 from other machines"
+                "listeners is not set: listening on {listeners} only; set listeners to accept connections from \
+                 other machines"
             ),
             Self::NoFile => f.write_str(
-                "no configuration file: broker and controller on loopback, internal topics with \
-                 one replica",
+                "no configuration file: running as a combined broker and controller on loopback, with \
+                 replication factor 1 for internal topics",
             ),
             Self::Doubtful(text) => f.write_str(text),
         }
     }
 }
 
-/// Reads and checks a configuration.
+/// Loads and validates a configuration.
 ///
 /// # Errors
-/// All errors of the configuration.
+/// Returns all errors found in the configuration.
 pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     let mut loading = Loading::sources(input, lookup);
     loading.names(input.strict);
@@ -195,7 +195,7 @@ pub(crate) struct Loading {
     pub(crate) settings: Settings,
     pub(crate) notices: Vec<Notice>,
     pub(crate) problems: Vec<Problem>,
-    /// Whether there is no file, so that keys are set by variables.
+    /// Whether there is no file, so that keys are set through environment variables.
     contained: bool,
 }
 
@@ -222,8 +222,8 @@ impl Loading {
         self.problems.push(Problem { origin, error });
     }
 
-    /// Origin of the key of an error, or else of the first key that its text mentions. Skips default values, which the
-    /// user did not set.
+    /// The origin of the error's key or, failing that, of the first key mentioned in its message. Skips built-in
+    /// defaults, which the user did not set.
     fn origin_of(&self, error: &ConfigError) -> Option<&Origin> {
         let text = error.to_string();
         let own = match error {
@@ -262,7 +262,7 @@ impl Loading {
     }
 
     fn environment(&mut self, input: &Input) {
-        // If a key is set by the variables of both images, Apache's takes precedence.
+        // If both an Apache-style and a Bitnami-style variable set a key, the Apache one takes precedence.
         let (bitnami, apache): (Vec<_>, Vec<_>) =
             input.env.iter().partition(|(variable, _)| env::is_bitnami(variable));
         for (variable, text) in bitnami.into_iter().chain(apache) {
@@ -286,7 +286,7 @@ impl Loading {
         }
     }
 
-    /// Takes over the login modules of a file that Java's options name.
+    /// Imports the login modules from the JAAS file named in `KAFKA_OPTS`.
     fn login_modules(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let Some(path) = java.jaas_file() else { return };
@@ -297,7 +297,8 @@ impl Loading {
                 }
             }
             Err(error) => {
-                let error = ConfigError::rule(format!("{path}, which KAFKA_OPTS names: {error}"));
+                let error =
+                    ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
                 self.problems.push(Problem { origin: None, error });
             }
         }
@@ -306,7 +307,7 @@ impl Loading {
     fn java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
-        // Java's option takes precedence over the key, so that no setting turns off a check that Kafka would make.
+        // The Java option overrides the key, so that no setting can disable a check that Kafka would perform.
         if java.checks_revocation() {
             self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }
@@ -341,7 +342,7 @@ impl Loading {
             }
             let base = table::listener_base(name).unwrap_or(name);
             match table::broker_keys().find(|key| key.name == base) {
-                // Their effect depends on the listeners, which `doubts` knows.
+                // Their effect depends on the listeners, so `warn_about_suspicious_settings` checks them.
                 Some(key) if key.is_of_secure_listeners() => {}
                 Some(key) => self.inert(name, &setting.origin, key.status),
                 None if is_private(name) => {}
@@ -350,7 +351,7 @@ impl Loading {
         }
     }
 
-    /// Reports quoted values: in a properties file quotes are a part of the value, so a directory with quotes in its
+    /// Reports quoted values. In a properties file, quotes are part of the value, so a directory with quotes in its
     /// name would be created silently.
     fn quoted(&mut self) {
         let settings = self.settings.clone();
@@ -360,7 +361,7 @@ impl Loading {
             let Some(key) = table::broker_key(name).filter(|_| quote('"') || quote('\'')) else {
                 continue;
             };
-            let reason = "remove the quotes: they would be a part of the value";
+            let reason = "remove the quotes: they would be part of the value";
             if DECISIVE.iter().any(|family| family.contains(&name)) {
                 self.problem(ConfigError::value(name, text, reason));
             } else if key.kind == Kind::String && key.parse(text).is_ok() {
@@ -370,7 +371,7 @@ impl Loading {
         }
     }
 
-    /// Reports values with ` #`: in properties files a comment needs its own line.
+    /// Reports values that contain ` #`: in a properties file, a comment must be on its own line.
     fn commented(&mut self) {
         for (name, setting) in self.settings.iter() {
             let is_text = table::broker_key(name)
@@ -380,7 +381,7 @@ impl Loading {
                 && matches!(setting.origin, Origin::File { .. })
             {
                 self.notices.push(Notice::Doubtful(format!(
-                    "{}: {name}: the text from # on is a part of the value; a comment needs its own line",
+                    "{}: {name}: the text after # is part of the value; put comments on their own line",
                     setting.origin
                 )));
             }
@@ -391,7 +392,7 @@ impl Loading {
         let reason = match status {
             Status::Meaningless(reason) => reason.to_owned(),
             Status::NotYet(feature) => {
-                format!("it belongs to {feature}, which is not supported yet")
+                format!("{feature} is not supported yet")
             }
             Status::Used | Status::Refused(_) => return,
         };
@@ -408,7 +409,7 @@ impl Loading {
             return self.notices.push(Notice::Inert { name, origin, reason });
         }
         let nearest = suggest::nearest(name, table::broker_keys().map(|key| key.name));
-        // The name of an environment variable, pasted into a file.
+        // The key may be an environment variable name pasted into the file.
         let pasted =
             || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
         let nearest = nearest.or_else(pasted);
@@ -421,8 +422,8 @@ impl Loading {
         self.notices.push(Notice::Unknown { name: name.to_owned(), origin, nearest });
     }
 
-    /// Whether this misspelt key is serious: without `meant` the node would listen at another address, without
-    /// protection, or keep its data in another place.
+    /// Whether a misspelled key is fatal: without `intended`, the node would listen on the wrong address, run
+    /// unsecured, or store its data in the wrong place.
     fn is_missed(&self, meant: &str, setting: &Setting) -> bool {
         let is_set = |name: &&str| {
             self.settings.get(name).is_some_and(|setting| setting.origin != Origin::BuiltIn)
@@ -430,7 +431,8 @@ impl Loading {
         let Some(family) = DECISIVE.iter().find(|family| family.contains(&meant)) else {
             return false;
         };
-        // An environment variable may belong to another program, so only typical values count.
+        // An environment variable may belong to another program, so it is fatal only if its value looks like a listener
+        // or a path.
         let text = &setting.text;
         let is_meant = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
@@ -460,7 +462,9 @@ impl Loading {
         }
         let super_users = config.security.authorizer.iter().flat_map(|it| &it.super_users);
         for user in super_users.filter(|user| user.replace(' ', "").contains(",User:")) {
-            let text = format!("super.users: {user} is one principal; separate principals by `;`");
+            let text = format!(
+                "super.users: {user} is parsed as one principal; separate principals with `;`"
+            );
             self.notices.push(Notice::Doubtful(text));
         }
         let selector =
@@ -468,8 +472,9 @@ impl Loading {
         let known =
             |class: &&str| protection::kafkas_own(class).is_some() || class.trim().is_empty();
         if let Some(class) = selector.filter(|class| !known(class)) {
-            let text =
-                format!("replica.selector.class has no effect: Java's {class} cannot be loaded");
+            let text = format!(
+                "replica.selector.class has no effect: Java class {class} cannot be loaded"
+            );
             self.notices.push(Notice::Doubtful(text));
         }
         let life = &config.lifecycle;
@@ -485,15 +490,15 @@ impl Loading {
         let open = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
         if let Some(address) = open.filter(|_| !config.http.has_login()) {
             self.notices.push(Notice::Doubtful(format!(
-                "ottla.http.listener {address} shows the names of topics and clients to other machines without a \
-                 login: set ottla.http.token.file or ottla.http.password.file, or listen on 127.0.0.1"
+                "ottla.http.listener {address} exposes topic and client names to other machines without \
+                 authentication: set ottla.http.token.file or ottla.http.password.file, or listen on 127.0.0.1"
             )));
         }
         for listener in &config.listeners.advertised {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(
-                    "listener {} is bound to every interface and advertised.listeners is not \
-                     set: clients will be told this machine's host name",
+                    "listener {} is bound to all interfaces and advertised.listeners is not set: advertising \
+                     this machine's hostname to clients",
                     listener.name
                 )));
             }
@@ -501,16 +506,16 @@ impl Loading {
     }
 }
 
-/// Whether a key belongs to a component with its own keys: a config provider, a plug-in, the authorizer.
+/// Whether a key belongs to a component that defines its own keys: a config provider, a plug-in or the authorizer.
 fn is_private(name: &str) -> bool {
     let prefixes = ["config.providers.", "rsm.config.", "rlmm.config."];
     AUTHORIZER_KEYS.contains(&name) || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Reads `KEY=VALUE`, as `--override` takes it.
+/// Parses the `KEY=VALUE` argument of `--override`.
 ///
 /// # Errors
-/// The text has no `=` or no key.
+/// Fails if the `=` or the key is missing.
 pub fn parse_override(text: &str) -> Result<(String, String), ConfigError> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
@@ -529,8 +534,8 @@ pub fn is_loopback(address: &str) -> bool {
     }
 }
 
-/// Keys that decide where a node listens, with which protection, and where its data is; one key of each group is
-/// enough.
+/// Keys that determine a node's listeners, their security, and its data location. Setting one key from each group is
+/// sufficient.
 const DECISIVE: &[&[&str]] = &[
     &["process.roles"],
     &["node.id", "broker.id"],

@@ -1,8 +1,8 @@
-//! Reader for Java's properties format, the syntax of `server.properties`.
+//! A parser for Java's properties format, the syntax of `server.properties`.
 //!
-//! As `java.util.Properties`: comments with `#` or `!`, keys ended by `=`, `:` or white space,
-//! backslash escapes, lines continued by a trailing backslash. Differences: bytes may be UTF-8, UTF-16 or
-//! ISO 8859-1, and every entry knows its line. Repeated keys are all returned; the last one counts.
+//! As in `java.util.Properties`, comments start with `#` or `!`, keys end at `=`, `:` or whitespace, backslashes escape
+//! characters, and a trailing backslash continues a line. Unlike in Java, the input may be UTF-8, UTF-16 or ISO 8859-1,
+//! and every entry records its line number. Duplicate keys are all returned; the last one takes effect.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -14,39 +14,39 @@ pub use crate::encoding::decode;
 /// One entry of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
-    /// Key, without escapes.
+    /// The unescaped key.
     pub key: String,
-    /// Value, without escapes.
+    /// The unescaped value.
     pub value: String,
-    /// Number of the line where the entry begins, from 1.
+    /// The 1-based line number where the entry starts.
     pub line: usize,
 }
 
-/// A `\u` escape that is not four hexadecimal digits, or half of a surrogate pair.
+/// A `\u` escape that is not four hexadecimal digits, or is an unpaired surrogate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: a \\u escape needs four hexadecimal digits and must be a character")]
+#[error("line {line}: a \\u escape must have four hexadecimal digits and encode a valid character")]
 pub struct SyntaxError {
-    /// Number of the line where the entry begins, from 1.
+    /// The 1-based line number where the entry starts.
     pub line: usize,
 }
 
-/// Reads all entries of a file as it is on disk, in order.
+/// Decodes and parses the raw bytes of a file, returning its entries in order.
 ///
 /// # Errors
-/// The first line that cannot be read.
+/// Fails at the first malformed line.
 pub fn read(bytes: &[u8]) -> Result<Vec<Property>, SyntaxError> {
     parse(&decode(bytes))
 }
 
-/// Reads all entries of a text, in order.
+/// Parses `text`, returning its entries in order.
 ///
 /// # Errors
-/// The first line that cannot be read.
+/// Fails at the first malformed line.
 pub fn parse(text: &str) -> Result<Vec<Property>, SyntaxError> {
     each(text).collect()
 }
 
-/// Each entry, or why it cannot be read.
+/// Iterates over the entries, yielding an error for each malformed one.
 pub(crate) fn each(text: &str) -> impl Iterator<Item = Result<Property, SyntaxError>> {
     logical_lines(text).into_iter().map(|(line, logical)| {
         let (key, value) = split(&logical);
@@ -55,7 +55,7 @@ pub(crate) fn each(text: &str) -> impl Iterator<Item = Result<Property, SyntaxEr
     })
 }
 
-/// Writes one entry so that [`parse`] reads it back.
+/// Formats one entry so that [`parse`] reads it back.
 pub fn format_entry(key: &str, value: &str) -> String {
     format!("{}={}", escape(key, true), escape(value, false))
 }
@@ -99,13 +99,13 @@ fn physical_lines(text: &str) -> Vec<&str> {
     lines
 }
 
-/// The line without the backslash that continues it, if one does.
+/// Strips the line continuation backslash, or returns `None` if there is none.
 fn without_continuation(line: &str) -> Option<&str> {
     let slashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
     if slashes % 2 == 1 { line.strip_suffix('\\') } else { None }
 }
 
-/// Raw key and raw value of a logical line.
+/// Splits a logical line into its raw key and raw value.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     for (at, char) in line.char_indices() {
@@ -144,7 +144,7 @@ fn unescape(raw: &str) -> Option<String> {
     Some(out)
 }
 
-/// The character of a `\uXXXX` escape, or of two that form a surrogate pair.
+/// Decodes a `\uXXXX` escape, or two that form a surrogate pair.
 fn unicode(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     let first = hex4(chars)?;
     if !(0xD800..0xDC00).contains(&first) {
@@ -171,7 +171,7 @@ fn escape(text: &str, key: bool) -> String {
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
             '\u{c}' => out.push_str("\\f"),
-            // Files that begin with it have it for another reason.
+            // Escape it, or the parser would strip it as a byte-order mark.
             MARK => out.push_str("\\ufeff"),
             ' ' if key || at == 0 => out.push_str("\\ "),
             '=' | ':' if key || at == 0 => {

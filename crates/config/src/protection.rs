@@ -1,7 +1,7 @@
-//! Finds settings that need a security feature that is not supported.
+//! Detects settings that require an unsupported security feature.
 //!
-//! The node refuses to start with them, so that it never runs without a configured protection. Security keys that only
-//! affect TLS, SASL or an authorizer are accepted if none of these is used.
+//! The node refuses to start with such settings, so that it never runs without a protection that was configured.
+//! Security keys that only affect TLS, SASL or an authorizer are accepted if none of these is in use.
 
 use crate::{
     address::SecurityProtocol,
@@ -13,13 +13,13 @@ use crate::{
     value::Value,
 };
 
-/// Whether a config may change how connections are protected.
+/// Whether a config can affect connection security.
 pub fn is_security_config(name: &str) -> bool {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name));
     key.is_some_and(Key::is_of_secure_listeners)
 }
 
-/// A key that takes precedence over this one, for a listener or for one of its mechanisms.
+/// Finds a listener- or mechanism-specific key that overrides `name`.
 pub(crate) fn overriding<'a>(name: &str, texts: &'a Texts) -> Option<&'a str> {
     let base = table::listener_base(name).unwrap_or(name);
     let prefix = name.strip_suffix(base)?;
@@ -29,7 +29,7 @@ pub(crate) fn overriding<'a>(name: &str, texts: &'a Texts) -> Option<&'a str> {
     texts.keys().find(is_narrower).map(String::as_str)
 }
 
-/// The missing feature that this setting needs; `secured` says whether any listener uses TLS or SASL.
+/// The unsupported feature that this setting requires, if any. `secured` is whether any listener uses TLS or SASL.
 pub(crate) fn missing(name: &str, text: &str, secured: bool) -> Option<&'static str> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     let Status::Refused(feature) = key.status else { return None };
@@ -49,7 +49,7 @@ pub(crate) fn is_idle(name: &str, text: &str, config: &SecurityConfig) -> bool {
     key.is_some_and(|key| key.is_of_secure_listeners() && says_something(key, text))
 }
 
-/// Why a security setting has no effect, on a node that has listeners with TLS or SASL.
+/// The reason a security setting has no effect on a node that has TLS or SASL listeners.
 pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> Option<String> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     if config.listeners.is_empty()
@@ -62,7 +62,10 @@ pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> O
         return Some(reason.to_owned());
     }
     if key.name != name && NODE_WIDE.contains(&key.name) {
-        return Some(format!("{} applies to the whole node, and takes no prefix", key.name));
+        return Some(format!(
+            "{} applies to the whole node and cannot have a listener prefix",
+            key.name
+        ));
     }
     let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
         "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
@@ -74,7 +77,8 @@ pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> O
     if let Some((prefix, _)) = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
     {
         return users.iter().all(|(listener, _)| listener != prefix).then(|| {
-            format!("no listener of this node with {layer} has the prefix {prefix}, which must be its name in lower case")
+            format!("no {layer} listener on this node matches the prefix {prefix}, which must be the listener name \
+                 in lower case")
         });
     }
     let own_key = |listener: &str| format!("listener.name.{listener}.{name}");
@@ -85,21 +89,22 @@ pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> O
     });
     match exempt {
         Some((listener, _)) => Some(format!(
-            "on SASL_SSL listeners, as in Kafka (KIP-684); clients need a certificate there only with {}",
+            "as in Kafka (KIP-684), it does not apply to SASL_SSL listeners; to require client certificates \
+             there, set {}",
             own_key(listener)
         )),
         None => users.is_empty().then(|| format!("no listener of this node uses {layer}")),
     }
 }
 
-/// Whether the value is neither empty nor the default.
+/// Whether the value is not empty, the default, or a built-in class.
 fn says_something(key: &Key, text: &str) -> bool {
     let Ok(value) = key.parse(text) else { return false };
     let is_empty = value == Value::Null || text.trim().is_empty();
     !is_empty && value != key.default_value() && !is_built_in(key, text)
 }
 
-/// The name of one of Kafka's own classes that is built in, also by former names.
+/// Whether `text` names a Kafka class whose behavior Ottla has built in, under its current or a former name.
 fn is_built_in(key: &Key, text: &str) -> bool {
     let formers: &[&str] = match key.name {
         "principal.builder.class" => &["DefaultKafkaPrincipalBuilder", "DefaultPrincipalBuilder"],
@@ -119,19 +124,20 @@ fn is_built_in(key: &Key, text: &str) -> bool {
     kafkas_own(text).is_some_and(|class| formers.contains(&class))
 }
 
-/// Kafka's class that checks signed tokens.
+/// Kafka's callback handler that validates signed tokens.
 pub(crate) const SIGNED_TOKENS: &str = "OAuthBearerValidatorCallbackHandler";
-/// Its class that takes unsecured ones.
+/// Kafka's callback handler that accepts unsecured tokens.
 pub(crate) const UNSECURED_TOKENS: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
-/// Class name without its package, for Kafka's own classes: packages have changed between releases.
+/// The simple name of a class in one of Kafka's packages, or `None` for other classes. The package is dropped because
+/// it has changed between releases.
 pub(crate) fn kafkas_own(class: &str) -> Option<&str> {
     let class = class.trim();
     let inner = class.strip_prefix("org.apache.kafka.").or_else(|| class.strip_prefix("kafka."))?;
     inner.rsplit(['.', '$']).next()
 }
 
-/// SASL mechanisms that listeners may offer, and with which a node logs in elsewhere.
+/// The supported SASL mechanisms, for both listeners and outbound connections.
 pub(crate) const MECHANISMS: &[&str] =
     &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"];
 
@@ -142,5 +148,5 @@ const NODE_WIDE: &[&str] = &[
     "sasl.mechanism.inter.broker.protocol",
 ];
 
-/// Keys of Kafka's own authorizer, which reads them from the same file.
+/// Keys of Kafka's built-in authorizer, which reads them from the same file.
 pub(crate) const AUTHORIZER_KEYS: &[&str] = &["super.users", "allow.everyone.if.no.acl.found"];

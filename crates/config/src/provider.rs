@@ -1,11 +1,10 @@
-//! References in values: `${env:NAME}`, `${file:/path:key}`, `${dir:/path:name}`.
+//! Config provider references in values: `${env:NAME}`, `${file:/path:key}`, `${dir:/path:name}`.
 //!
-//! As Kafka's config providers (KIP-297), with these differences. The names `env` and `file` work
-//! without being declared; other names need `config.providers` and
-//! `config.providers.NAME.class` with Kafka's environment, file or directory provider. A
-//! reference that cannot be resolved is an error instead of being left in the value. Of the
-//! providers' parameters `allowed.paths` and `allowlist.pattern` are honoured and others are refused. A
-//! reference to an undeclared provider is left as it is, as in Kafka.
+//! These work like Kafka's config providers (KIP-297), with some differences. The names `env` and `file` work without
+//! being declared; other names need `config.providers` and a `config.providers.NAME.class` that names Kafka's
+//! environment, file or directory provider. An unresolvable reference is an error instead of being left in the value.
+//! The provider parameters `allowed.paths` and `allowlist.pattern` are honored, and all others are rejected. As in
+//! Kafka, a reference to an undeclared provider is left unchanged.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ pub trait Lookup {
     /// Value of an environment variable.
     fn env(&self, name: &str) -> Option<String>;
 
-    /// Text of a file, or why it cannot be read.
+    /// Returns the contents of a file, or the reason it cannot be read.
     fn file(&self, path: &str) -> Result<String, String>;
 }
 
@@ -48,9 +47,9 @@ enum Kind {
 #[derive(Clone, Debug)]
 struct Provider {
     kind: Kind,
-    /// Paths that may be read; none means all.
+    /// The paths that may be read; empty allows all.
     allowed: Vec<String>,
-    /// Names of environment variables that may be read; none means all.
+    /// The pattern of environment variable names that may be read; `None` allows all.
     variables: Option<Regex>,
 }
 
@@ -61,7 +60,7 @@ pub(crate) struct Providers {
 }
 
 impl Providers {
-    /// Reads `config.providers` and the keys that belong to it.
+    /// Reads `config.providers` and its related keys.
     pub(crate) fn read(texts: &Texts) -> Result<Self, ConfigError> {
         let plain = |kind| Provider { kind, allowed: Vec::new(), variables: None };
         let mut all = Self::declared(texts)?;
@@ -71,7 +70,7 @@ impl Providers {
         Ok(all)
     }
 
-    /// As [`Self::read`], without the providers that need no declaration.
+    /// Like [`Self::read`], without the implicit `env` and `file` providers.
     pub(crate) fn declared(texts: &Texts) -> Result<Self, ConfigError> {
         let mut by_name = BTreeMap::new();
         let declared = texts.get("config.providers").map_or("", String::as_str);
@@ -83,8 +82,8 @@ impl Providers {
         Ok(Self { by_name })
     }
 
-    /// The first usual name of a provider that a text refers to, and that is not among these. Other names are not
-    /// returned, because they may be a part of a password.
+    /// The first well-known provider name that `text` refers to but that is not declared. Other names are never
+    /// returned, because they may be part of a password.
     pub(crate) fn undeclared(&self, text: &str) -> Option<&'static str> {
         let is_used = |name: &&str| text.contains(&format!("${{{name}:"));
         ["env", "file", "dir"]
@@ -93,7 +92,7 @@ impl Providers {
             .find(|it| !self.by_name.contains_key(*it))
     }
 
-    /// The text with its references replaced, or `None` when there is nothing to replace.
+    /// Returns `text` with its references resolved, or `None` if there is nothing to resolve.
     pub(crate) fn resolve(
         &self,
         key: &str,
@@ -161,8 +160,8 @@ fn kind_of(name: &str, texts: &Texts) -> Result<Kind, ConfigError> {
             Ok(Kind::Kubernetes)
         }
         _ => {
-            let reason = "Java classes cannot be loaded; Kafka's EnvVarConfigProvider, \
-                          FileConfigProvider and DirectoryConfigProvider exist here";
+            let reason = "Java classes cannot be loaded; only Kafka's EnvVarConfigProvider, FileConfigProvider and \
+                 DirectoryConfigProvider are built in";
             Err(ConfigError::value(&key, class, reason))
         }
     }
@@ -177,15 +176,11 @@ fn with_limits(name: &str, kind: Kind, texts: &Texts) -> Result<Provider, Config
             Some("allowlist.pattern") if kind == Kind::Env => {
                 let pattern = Regex::new(&format!("^(?:{text})$"));
                 provider.variables = Some(pattern.map_err(|_| {
-                    ConfigError::value(
-                        key,
-                        text,
-                        "not a regular expression that is understood here",
-                    )
+                    ConfigError::value(key, text, "invalid or unsupported regular expression")
                 })?);
             }
             Some(_) => {
-                let reason = "this parameter is not supported, so it would not protect anything";
+                let reason = "this parameter is not supported, so it would not be enforced";
                 return Err(ConfigError::value(key, text, reason));
             }
             None => break,
@@ -202,7 +197,7 @@ fn is_below(path: &str, root: &str) -> bool {
     inside && !path.split('/').any(|part| part == "..")
 }
 
-/// Text before the next `${..:..}`, what is in it, and text after it.
+/// Splits `text` at the next `${..:..}` into the text before it, the reference and the text after it.
 fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     while let Some(at) = text.get(from..)?.find("${") {

@@ -1,4 +1,4 @@
-//! Reads typed values from texts, and collects the errors in order to report all of them.
+//! Reads typed values from raw strings, collecting errors so that all of them can be reported.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Checks every known key of `texts`.
+    /// Validates every known key in `texts`.
     pub(crate) fn new(texts: &'a Texts) -> Self {
         let mut problems = Vec::new();
         for key in table::broker_keys() {
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         self.texts.contains_key(name)
     }
 
-    /// Records an error if a rule between several keys is broken.
+    /// Records an error if a cross-key rule does not hold.
     pub(crate) fn require(&mut self, holds: bool, text: impl FnOnce() -> String) {
         if !holds {
             self.problems.push(ConfigError::Rule(text()));
@@ -65,12 +65,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A count; a negative number is taken as zero.
+    /// A count; negative values are treated as zero.
     pub(crate) fn count(&self, name: &str) -> u32 {
         u32::try_from(self.number(name).max(0)).unwrap_or(u32::MAX)
     }
 
-    /// A number of bytes; a negative number is taken as zero.
+    /// A size in bytes; negative values are treated as zero.
     pub(crate) fn bytes(&self, name: &str) -> u64 {
         u64::try_from(self.number(name)).unwrap_or(0)
     }
@@ -80,12 +80,12 @@ impl<'a> Reader<'a> {
         u64::try_from(self.number(name)).ok()
     }
 
-    /// A time in milliseconds; a negative number is taken as zero.
+    /// A duration in milliseconds; negative values are treated as zero.
     pub(crate) fn millis(&self, name: &str) -> Duration {
         Duration::from_millis(self.bytes(name))
     }
 
-    /// A time in milliseconds where a negative number means unlimited.
+    /// A duration in milliseconds, where a negative number means unlimited.
     pub(crate) fn millis_or_forever(&self, name: &str) -> Option<Duration> {
         self.bytes_or_unlimited(name).map(Duration::from_millis)
     }

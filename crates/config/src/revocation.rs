@@ -1,4 +1,4 @@
-//! Ottla's keys for certificate revocation lists. Kafka has none: Java takes system properties instead.
+//! Ottla's config keys for certificate revocation lists. Kafka has none: Java uses system properties instead.
 
 use crate::error::ConfigError;
 use crate::java_options::SystemProperties;
@@ -22,7 +22,8 @@ impl RevocationConfig {
     /// The key of [`Self::fetches`].
     pub const FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
 
-    /// For a listener and the connections to it, from valid settings of a node. An empty prefixed path turns the file off.
+    /// Reads the settings for a listener and connections to it from a node's validated settings. An empty
+    /// listener-prefixed path disables the file.
     pub fn of_listener(texts: &Texts, listener: &str) -> Self {
         let prefixed = format!("listener.name.{}.{}", listener.to_lowercase(), Self::FILE_KEY);
         let file = texts.get(&prefixed).or_else(|| texts.get(Self::FILE_KEY));
@@ -34,11 +35,11 @@ impl RevocationConfig {
         }
     }
 
-    /// Fails for an unknown key that begins as these do: ignoring it would leave revocation unchecked.
+    /// Rejects an unknown key that resembles a CRL key: ignoring it would leave revocation unchecked.
     pub(crate) fn reject_misspelt(name: &str) -> Result<(), ConfigError> {
         let keys = [Self::FILE_KEY, Self::FETCH_KEY];
         let base = table::listener_base(name).unwrap_or(name);
-        // The second is librdkafka's name.
+        // `ssl.crl.` is the prefix that librdkafka uses.
         if keys.contains(&base) || !(base.starts_with("ottla.ssl.") || base.starts_with("ssl.crl."))
         {
             return Ok(());
@@ -49,7 +50,8 @@ impl RevocationConfig {
         )))
     }
 
-    /// Whether `KAFKA_OPTS` has `-Dcom.sun.net.ssl.checkRevocation=true`, which turns [`Self::fetches`] on for the whole process.
+    /// Whether `KAFKA_OPTS` contains `-Dcom.sun.net.ssl.checkRevocation=true`, which enables [`Self::fetches`] for the
+    /// whole process.
     pub fn is_set_for_java(lookup: &dyn Lookup) -> bool {
         SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup)
             .checks_revocation()

@@ -1,7 +1,7 @@
-//! Rules between keys.
+//! Cross-key validation.
 //!
-//! These are the rules of Kafka's `KafkaConfig` and `GroupCoordinatorConfig`, with their order and texts,
-//! followed by Ottla's own: a configured security feature must be supported.
+//! These are the rules of Kafka's `KafkaConfig` and `GroupCoordinatorConfig`, in the same order and with the same
+//! messages, followed by Ottla's own: a configured security feature must be supported.
 
 use crate::{
     broker::{BrokerConfig, IssuerConfig},
@@ -9,7 +9,7 @@ use crate::{
     reader::Reader,
 };
 
-/// Records all broken rules in the reader.
+/// Records all rule violations in the reader.
 pub(crate) fn check(config: &BrokerConfig, r: &mut Reader<'_>) {
     identity(r);
     logs(r);
@@ -227,7 +227,7 @@ fn network(r: &mut Reader<'_>) {
     });
 }
 
-/// Bounded times of each kind of group: names after `group.KIND.` with a minimum and a maximum.
+/// The bounded settings of each group type: key names after `group.KIND.` that have a minimum and a maximum.
 const GROUP_BOUNDS: &[(&str, &[&str])] = &[
     ("consumer", &["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"]),
     ("share", &["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"]),
@@ -270,15 +270,15 @@ fn groups(r: &mut Reader<'_>) {
     });
 }
 
-/// Refuses settings that need a missing security feature, so that a node never runs unprotected.
+/// Rejects settings that require an unsupported security feature, so that a node never runs unprotected.
 fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
     let class = r.text("authorizer.class.name").unwrap_or_default();
     let ours = ["StandardAuthorizer", "AclAuthorizer"];
     let is_ours = protection::kafkas_own(&class).is_some_and(|name| ours.contains(&name));
     r.require(is_ours || class.trim().is_empty(), || {
         format!(
-            "authorizer.class.name {class} is a Java class, which cannot be loaded; refusing to start without it. Kafka's \
-             own org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
+            "authorizer.class.name {class} is a Java class, which cannot be loaded; refusing to start without \
+             it. Only Kafka's org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
         )
     });
     for name in r.list("early.start.listeners").iter().map(|name| name.to_uppercase()) {
@@ -293,12 +293,12 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
         });
     }
     let protected = &config.security.listeners;
-    // What other nodes offer on their listeners is in their own files.
+    // Check only this node's listeners; other nodes configure their own mechanisms.
     let own = config.listeners.all.iter().filter_map(|own| protected.get_key_value(&own.name));
     for (name, listener) in own {
         let offers_some = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();
         r.require(offers_some, || {
-            format!("listener {name} offers no SASL mechanism (sasl.enabled.mechanisms)")
+            format!("listener {name} has no SASL mechanism enabled (sasl.enabled.mechanisms)")
         });
         if let Some(issuer) = listener.sasl.issuer.as_ref().filter(|_| listener.protocol.has_sasl())
         {
@@ -308,8 +308,8 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
         for mechanism in offered {
             r.require(protection::MECHANISMS.contains(&mechanism.as_str()), || {
                 format!(
-                    "listener {name} offers {mechanism}, which Ottla does not have; refusing to start without it \
-                     (sasl.enabled.mechanisms can have {})",
+                    "listener {name} enables {mechanism}, which Ottla does not support; refusing to start \
+                     (sasl.enabled.mechanisms may contain {})",
                     protection::MECHANISMS.join(", ")
                 )
             });
@@ -317,8 +317,9 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
             r.require(has_keys, || {
                 let lower = name.to_lowercase();
                 format!(
-                    "listener {name} offers GSSAPI, as it does without sasl.enabled.mechanisms, and has no keys for it: \
-                     set listener.name.{lower}.gssapi.sasl.jaas.config, or other mechanisms"
+                    "listener {name} enables GSSAPI, the default of sasl.enabled.mechanisms, but has no JAAS \
+                     config for it: set listener.name.{lower}.gssapi.sasl.jaas.config, or enable other \
+                     mechanisms instead"
                 )
             });
         }
@@ -326,17 +327,20 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
     for (name, text) in r.texts() {
         if let Some(feature) = protection::missing(name, text, !protected.is_empty()) {
             r.require(false, || {
-                format!("{name} needs {feature}, which Ottla does not have; refusing to start without it")
+                format!(
+                    "{name} requires {feature}, which Ottla does not support; refusing to start"
+                )
             });
         }
     }
 }
 
-/// Without keys Kafka would take tokens whose signature was not checked.
+/// Validates the JWKS settings. Without keys, Kafka would accept tokens without verifying their signature.
 fn signed_tokens(listener: &str, issuer: &IssuerConfig, r: &mut Reader<'_>) {
     r.require(!issuer.keys_url.is_empty(), || {
         format!(
-            "listener {listener} wants signed tokens, but no keys to check them: set sasl.oauthbearer.jwks.endpoint.url"
+            "listener {listener} requires signed tokens but has no keys to verify them: set \
+             sasl.oauthbearer.jwks.endpoint.url"
         )
     });
     r.require(!issuer.refresh.is_zero(), || {

@@ -1,27 +1,27 @@
-//! Settings: each key's text, and where it came from.
+//! Settings: each key's raw value and origin.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use crate::{protection::AUTHORIZER_KEYS, table, value::HIDDEN};
 
-/// Key names and their texts, as files, dynamic configs and topics carry them.
+/// Raw config values by key name, as stored in files, dynamic configs and topic configs.
 pub type Texts = BTreeMap<String, String>;
 
-/// Where a setting came from; a later kind wins over an earlier one.
+/// The origin of a setting. Later variants take precedence over earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A value that this server sets itself, for keys that the user left out.
+    /// A default that Ottla applies to a key the user did not set.
     BuiltIn,
     /// A line of a file.
     File {
-        /// Path as it was given.
+        /// The path as specified by the user.
         path: Arc<str>,
-        /// Number of the line, from 1.
+        /// The 1-based line number.
         line: usize,
     },
     /// An environment variable.
     Env {
-        /// Its name.
+        /// The variable name.
         variable: String,
     },
     /// The command line.
@@ -39,19 +39,19 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One key that is set. Its `Debug` hides the text of sensitive and of unknown keys.
+/// The value of a key that is set. `Debug` hides the values of sensitive and unknown keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The text, with references to config providers replaced.
+    /// The raw value, with config provider references resolved.
     pub text: String,
-    /// Where it came from.
+    /// Where the value was set.
     pub origin: Origin,
-    /// Whether the text must not be shown.
+    /// Whether the value must be hidden.
     pub sensitive: bool,
 }
 
 impl Setting {
-    /// The text, or `[hidden]`.
+    /// The value, or `[hidden]` if it is sensitive.
     pub fn shown(&self) -> &str {
         if self.sensitive { HIDDEN } else { &self.text }
     }
@@ -63,7 +63,7 @@ impl fmt::Debug for Setting {
     }
 }
 
-/// Everything that is set before the start: file, environment and command line.
+/// The static settings from the file, the environment and the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     entries: BTreeMap<String, Setting>,
@@ -80,12 +80,12 @@ impl Settings {
         self.entries.contains_key(name)
     }
 
-    /// All settings in the order of their names.
+    /// Iterates over all settings, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.entries.iter().map(|(name, setting)| (name.as_str(), setting))
     }
 
-    /// Names and texts. Sensitive texts are in it: never show it.
+    /// The raw values by name. Includes sensitive values, so never display the result.
     pub fn texts(&self) -> Texts {
         let pair = |(name, setting): (&String, &Setting)| (name.clone(), setting.text.clone());
         self.entries.iter().map(pair).collect()
@@ -107,7 +107,7 @@ impl Settings {
     }
 }
 
-/// Whether a broker key's text must not be shown; a key that is not known may be a secret.
+/// Whether a broker key's value must be hidden. Unknown keys are treated as sensitive.
 pub fn is_sensitive(name: &str) -> bool {
     let key =
         table::broker_key(name).or_else(|| table::listener_base(name).and_then(table::broker_key));

@@ -1,9 +1,9 @@
-//! The nearest known name of a misspelt key.
+//! Suggests the closest known name for a misspelled key.
 
-/// The name closest to `wrong`, if one is close enough to be meant.
+/// The name closest to `misspelled`, if any is close enough to be the intended one.
 ///
-/// Distance counts inserted, removed, replaced and swapped characters; up to a third of the
-/// length, at most four, is close enough.
+/// The distance counts inserted, deleted, substituted and transposed characters. It may be up to a third of the length,
+/// and at most four.
 pub fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let limit = (wrong.len() / 3).min(4);
     let close = |name: &'a str| {

@@ -1,6 +1,6 @@
-//! Checks of topic, group and client metrics configs before the controller stores them.
+//! Validates topic, group and client metrics configs before the controller stores them.
 //!
-//! Wording and order are Kafka's, because clients show the texts.
+//! The messages and the order of checks match Kafka's, because clients display the messages.
 
 use crate::DEAD_LETTER_TOPIC;
 use crate::{
@@ -8,18 +8,18 @@ use crate::{
     value::Value,
 };
 
-/// Checks one topic config.
+/// Validates one topic config.
 ///
 /// # Errors
-/// The name is unknown or the value does not fit it.
+/// Fails if the name is unknown or the value is invalid.
 pub fn validate_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     known(table::topic_key(name), "topic", name)?.parse(value).map(drop)
 }
 
-/// Checks all overrides of a topic together with what it inherits from the broker's keys.
+/// Validates a topic's overrides together with the values it inherits from the broker.
 ///
 /// # Errors
-/// A name is unknown, a value does not fit, or values do not go together.
+/// Fails if a name is unknown, a value is invalid, or values conflict.
 pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), ConfigError> {
     for name in overrides.keys() {
         known(table::topic_key(name), "topic", name)?;
@@ -48,11 +48,10 @@ pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), C
     Ok(())
 }
 
-/// Checks all configs of a group together with what it inherits from the broker's keys.
+/// Validates a group's configs together with the values it inherits from the broker.
 ///
 /// # Errors
-/// A name is unknown, a value does not fit, or values do not go together or are out of the bounds
-/// that the broker sets.
+/// Fails if a name is unknown, a value is invalid or outside the broker's bounds, or values conflict.
 pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), ConfigError> {
     for name in configs.keys() {
         known(table::group_key(name), "group", name)?;
@@ -96,11 +95,10 @@ pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), Con
     Ok(())
 }
 
-/// Checks all configs of a client metrics subscription (KIP-714).
+/// Validates the configs of a client metrics subscription (KIP-714).
 ///
 /// # Errors
-/// A name is unknown or a value does not fit. Patterns of `match` are only checked for their form,
-/// `name=pattern`.
+/// Fails if a name is unknown or a value is invalid. Entries of `match` are only checked for the form `name=pattern`.
 pub fn validate_client_metrics_configs(configs: &Texts) -> Result<(), ConfigError> {
     for name in configs.keys() {
         if table::client_metrics_key(name).is_none() {
@@ -165,7 +163,7 @@ fn is_match(pattern: &str) -> bool {
         "client_source_address",
         "client_source_port",
     ];
-    // Like Java's `split`, which drops empty parts at the end.
+    // Like Java's `split`, which drops trailing empty strings.
     match pattern.trim_end_matches('=').split_once('=') {
         Some((name, value)) => params.contains(&name.trim()) && !value.contains('='),
         None => false,

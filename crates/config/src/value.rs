@@ -1,6 +1,6 @@
-//! Parses values, checks them against their keys, and converts them back to text.
+//! Parses config values, validates them against their keys, and formats them.
 //!
-//! Texts are trimmed and lists are split as in Kafka, so that the same file has the same meaning.
+//! Values are trimmed and lists are split as in Kafka, so that the same file has the same meaning.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,31 +16,31 @@ use crate::{
 pub enum Value {
     /// The key has no value.
     Null,
-    /// Of [`Kind::Boolean`].
+    /// A [`Kind::Boolean`] value.
     Bool(bool),
-    /// Of [`Kind::Short`], [`Kind::Int`] and [`Kind::Long`].
+    /// A [`Kind::Short`], [`Kind::Int`] or [`Kind::Long`] value.
     Number(i64),
-    /// Of [`Kind::Double`].
+    /// A [`Kind::Double`] value.
     Double(f64),
-    /// Of [`Kind::String`] and [`Kind::Class`].
+    /// A [`Kind::String`] or [`Kind::Class`] value.
     Text(String),
-    /// Of [`Kind::List`].
+    /// A [`Kind::List`] value.
     List(Vec<String>),
-    /// Of [`Kind::Password`].
+    /// A [`Kind::Password`] value.
     Secret(Secret),
 }
 
-/// Text that is never shown: its `Debug` and `Display` say `[hidden]`. Its memory is cleared when it is dropped.
+/// A sensitive string. `Debug` and `Display` print `[hidden]`, and its memory is zeroed on drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(ottla_types::Secret);
 
 impl Secret {
-    /// Wraps a secret text.
+    /// Wraps a sensitive string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(ottla_types::Secret::from(text))
     }
 
-    /// The secret text.
+    /// The secret value.
     pub fn reveal(&self) -> &str {
         self.0.expose()
     }
@@ -62,14 +62,14 @@ impl fmt::Display for Secret {
 pub const HIDDEN: &str = "[hidden]";
 
 impl Key {
-    /// Reads a value of this key and checks it.
+    /// Parses and validates a value for this key.
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
         let value = parse_kind(self, text.trim(), text)?;
         check(self, &value)?;
         Ok(value)
     }
 
-    /// The default value; [`Value::Null`] also for a required key.
+    /// The default value, or [`Value::Null`] if the key is required or has no default.
     pub fn default_value(&self) -> Value {
         match self.default {
             Fallback::Null | Fallback::Required => Value::Null,
@@ -80,7 +80,7 @@ impl Key {
 }
 
 impl fmt::Display for Value {
-    /// The text that Kafka shows in DescribeConfigs; secrets stay hidden, null is empty.
+    /// Formats the value as Kafka does in DescribeConfigs. Secrets stay hidden and null is empty.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => Ok(()),
@@ -94,7 +94,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Splits a list value as Kafka does: at commas, without the white space around them.
+/// Splits a list value at commas and trims each entry, as Kafka does.
 pub fn split_list(text: &str) -> Vec<String> {
     let text = text.trim();
     if text.is_empty() {
@@ -128,7 +128,7 @@ fn parse_kind(key: &Key, text: &str, given: &str) -> Result<Value, ConfigError> 
     }
 }
 
-/// Removes repeated entries, as Kafka does for lists that are sets.
+/// Splits a list value, removing duplicates for keys that Kafka treats as sets.
 fn entries(key: &Key, text: &str) -> Vec<String> {
     let mut entries = split_list(text);
     if matches!(key.check, Check::List { .. }) {
@@ -186,7 +186,10 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
         (Check::ShareOffsetReset, Value::Text(text))
             if crate::ShareStart::parse(text).is_none() =>
         {
-            refuse("must be earliest, latest or by_duration: with an ISO 8601 duration".to_owned())
+            refuse(
+                "must be earliest, latest, or by_duration: followed by an ISO 8601 duration"
+                    .to_owned(),
+            )
         }
         (Check::HttpListener, Value::Text(text))
             if text != "none" && address::host_port(text).is_none() =>
@@ -233,7 +236,7 @@ fn throttled_replicas(entries: &[String]) -> bool {
     }
 }
 
-/// Text of a number as Java's `Double.toString` writes it.
+/// Formats a number as Java's `Double.toString` does.
 fn java_double(number: f64) -> String {
     let size = number.abs();
     if number == 0.0 || (1e-3..1e7).contains(&size) || !number.is_finite() {
@@ -345,7 +348,7 @@ share.auto.offset.reset=by_duration:P1DT0.5S
 share.auto.offset.reset=by_duration:PT",
         );
         assert_eq!(got.matches("-> !").count(), 1, "{got}");
-        assert!(got.ends_with("with an ISO 8601 duration\n"), "{got}");
+        assert!(got.ends_with("followed by an ISO 8601 duration\n"), "{got}");
     }
 
     #[test]

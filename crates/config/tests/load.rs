@@ -1,8 +1,9 @@
-//! Whole configurations: what is accepted, what is refused, what is merely worth knowing.
+//! Tests that load complete configurations: which are accepted, which are rejected, and which produce notices.
 
 use ottla_config::{Input, NoLookup, Scope, explain, load, settings_of, table};
 
-/// Loads a file followed by `env NAME=VALUE` and `override KEY=VALUE` lines after `---`.
+/// Builds an input from file contents, optionally followed by `---` and `env NAME=VALUE`, `override KEY=VALUE` or
+/// `strict` lines.
 fn input(script: &str) -> Input {
     let (file, rest) = script.split_once("---\n").unwrap_or((script, ""));
     let mut input = Input::default();
@@ -22,7 +23,7 @@ fn input(script: &str) -> Input {
     input
 }
 
-/// What loading says: `listen ..`, `advertise ..`, notices and problems.
+/// Loads a script and formats the result: `listen ..` and `advertise ..` lines, notices and problems.
 fn check(script: &str) -> String {
     let mut out = String::new();
     match load(&input(script), &NoLookup) {
@@ -103,7 +104,7 @@ fn the_table_knows_every_key_of_kafka_4_3() {
             let broker = table::broker_key(synonym.name);
             assert!(broker.is_some(), "{} -> {}", key.name, synonym.name);
         }
-        // KIP-226: the first broker key of a topic config can be changed while running.
+        // KIP-226: a topic config's first broker synonym can be updated dynamically.
         if let Some(first) = key.synonyms.first().filter(|_| table::topic_key(key.name).is_some()) {
             let scope = table::broker_key(first.name).map(|key| key.scope);
             assert_eq!(scope, Some(Scope::ClusterWide), "{}", first.name);
@@ -121,7 +122,7 @@ listen PLAINTEXT://127.0.0.1:9092
 listen CONTROLLER://127.0.0.1:9093
 advertise PLAINTEXT://127.0.0.1:9092
 advertise CONTROLLER://127.0.0.1:9093
-note no configuration file: broker and controller on loopback, internal topics with one replica
+note no configuration file: running as a combined broker and controller on loopback, with replication factor 1 for internal topics
 "
     );
     let config = load(&input(""), &NoLookup).unwrap().config;
@@ -143,7 +144,7 @@ fn the_command_line_changes_the_built_in_node() {
     assert_eq!(
         config.network.listen_backlog,
         Some(50),
-        "an explicit value applies, also if it is the default"
+        "an explicit value applies even if it equals the default"
     );
 }
 
@@ -233,7 +234,7 @@ env KAFKA_ENABLE_KRAFT=yes
         "{missing}"
     );
     let secure = check(&bitnami.replace(",PLAINTEXT:PLAINTEXT", ",PLAINTEXT:SASL_SSL"));
-    assert!(secure.contains("listener PLAINTEXT offers GSSAPI, as it does without"), "{secure}");
+    assert!(secure.contains("listener PLAINTEXT enables GSSAPI, the default of"), "{secure}");
     let both = "---\nenv KAFKA_NUM_PARTITIONS=2\nenv KAFKA_CFG_NUM_PARTITIONS=3\n";
     assert!(
         check(both).contains("both set num.partitions; KAFKA_NUM_PARTITIONS is used"),
@@ -279,7 +280,7 @@ fn a_misspelt_key_that_decides_where_a_node_is_refuses_the_start() {
     says("advertised.listener=PLAINTEXT://:9192", "advertised.listeners");
     says("log.dris=/data", "log.dirs");
     says("listener.security.protocols.map=PLAINTEXT:SSL", "listener.security.protocol.map");
-    // Beside the right one it is a notice, and a variable may be another program's.
+    // If the correct key is also set, the misspelling is only a notice. A variable may belong to another program.
     let beside = "listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nlistener=x\nport=1\n---\nenv KAFKA_LISTENERR=x\n";
     let got = check(&format!("{COMBINED}{beside}"));
     assert!(got.contains("note f:6: unknown key listener; did you mean listeners?"), "{got}");
@@ -291,7 +292,7 @@ fn a_misspelt_key_that_decides_where_a_node_is_refuses_the_start() {
     let first = quoted.lines().next().unwrap();
     assert!(first.contains("KAFKA_LISTENERS") && first.contains("remove the quotes"), "{quoted}");
     let commented = check(&format!("{COMBINED}log.dirs=/data # the large disk\n"));
-    assert!(commented.contains("note f:5: log.dirs: the text from # on"), "{commented}");
+    assert!(commented.contains("note f:5: log.dirs: the text after # is part"), "{commented}");
 }
 
 #[test]
@@ -313,7 +314,7 @@ fn what_is_set_can_be_asked_beside_wrong_lines() {
     let settings = settings_of(&input(&script), &NoLookup);
     let text = |key| explain(key, Some(&settings)).unwrap();
     assert!(text("num.partitions").contains("  set to      613 (f:5)\n"));
-    assert!(text("log.retention.ms").contains("  wrong       Invalid value 7d for"));
+    assert!(text("log.retention.ms").contains("  invalid     Invalid value 7d for"));
 }
 
 #[test]
@@ -334,8 +335,7 @@ listen PLAINTEXT://127.0.0.1:9092
 listen CONTROLLER://127.0.0.1:9093
 advertise PLAINTEXT://127.0.0.1:9092
 advertise CONTROLLER://127.0.0.1:9093
-note listeners is not set: listening on PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093 \
-only; set listeners to be reached from other machines
+note listeners is not set: listening on PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093 only; set listeners to accept connections from other machines
 "
     );
 }
@@ -394,13 +394,13 @@ fn a_protection_that_does_not_exist_refuses_the_start() {
         "{COMBINED}listeners=SASL_SSL://:1,CONTROLLER://:2\n{map}\ninter.broker.listener.name=SASL_SSL\n"
     );
     let got = check(&secured);
-    assert!(got.contains("listener SASL_SSL offers GSSAPI, as it does without"), "{got}");
+    assert!(got.contains("listener SASL_SSL enables GSSAPI, the default of"), "{got}");
     let own = check(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
-    assert!(own.contains("listener SASL_SSL offers MINE, which Ottla does not have"), "{own}");
+    assert!(own.contains("listener SASL_SSL enables MINE, which Ottla does not support"), "{own}");
     let offered = format!("{secured}sasl.enabled.mechanisms=PLAIN\n");
     assert!(!check(&offered).contains('!'), "{}", check(&offered));
     let java = check(&format!("{offered}ssl.engine.factory.class=com.acme.Engine\n"));
-    assert!(java.contains("ssl.engine.factory.class needs a loader for Java classes"), "{java}");
+    assert!(java.contains("ssl.engine.factory.class requires loading Java classes"), "{java}");
 }
 
 #[test]
@@ -414,9 +414,9 @@ fn an_open_http_listener_needs_a_login_or_gets_a_warning() {
     let with_login = format!("{open}ottla.http.token=hush\n");
     assert!(!got(&with_login).contains("ottla.http"), "{}", got(&with_login));
     let twice = got(&format!("{with_login}ottla.http.token.file=/t\n"));
-    assert!(twice.contains("exclude each other") && !twice.contains("hush"), "{twice}");
+    assert!(twice.contains("mutually exclusive") && !twice.contains("hush"), "{twice}");
     let alone = got("ottla.http.ssl.keystore.password=hush\n");
-    assert!(alone.contains("need ottla.http.ssl.keystore.location"), "{alone}");
+    assert!(alone.contains("require ottla.http.ssl.keystore.location"), "{alone}");
 }
 
 #[test]
@@ -549,7 +549,7 @@ fn without_a_file_the_controller_needs_no_listener_of_its_own() {
         assert_eq!(config.quorum.bootstrap_servers[0].to_string(), servers, "{script}");
         assert_eq!(config.listeners.controller().count(), 1, "{script}");
     }
-    // A file says all of it.
+    // With a file, no controller listener is added automatically.
     let got = check(
         "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092\ncontroller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@h:1\n",
     );

@@ -1,18 +1,18 @@
-//! Checks that the code reads every field of the typed configuration, and so every key that is described as having an
-//! effect. A key without an effect must have a matching status.
+//! Checks that the broker reads every field of the typed configuration, and therefore every key documented as
+//! supported. A key that has no effect must be marked accordingly.
 
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "reads the sources of the readers, which the crate itself never does"
+    reason = "this test reads other crates' source files, which the crate itself never does"
 )]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Fields that are not read yet, since their feature does not exist; the status of their keys says so.
+/// Fields that are deliberately not read through the typed configuration.
 const LATER: [&str; 1] = [
-    // The controller asks for the key itself, topic by topic.
+    // The controller looks up this key directly for each topic.
     "unclean_leader_election",
 ];
 
@@ -20,7 +20,7 @@ fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The text of all sources below a folder.
+/// Appends the contents of all Rust files under a directory to `all`.
 fn sources(folder: &Path, all: &mut String) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -32,7 +32,7 @@ fn sources(folder: &Path, all: &mut String) {
     }
 }
 
-/// Names of the public fields of every struct.
+/// The names of all public struct fields in `text`.
 fn fields(text: &str) -> Vec<&str> {
     text.lines()
         .filter_map(|line| line.strip_prefix("    pub ")?.split_once(':'))
@@ -55,7 +55,7 @@ fn every_field_is_read() {
         readers.split(&format!(".{name}")).skip(1).any(ends)
     };
     let all = fields(&typed);
-    assert!(all.len() > 100, "{} fields are found", all.len());
+    assert!(all.len() > 100, "only {} fields were found", all.len());
     let mut unread: Vec<&str> = all.into_iter().filter(|name| !is_read(name)).collect();
     unread.sort_unstable();
     assert_eq!(unread, LATER, "fields that are never read");

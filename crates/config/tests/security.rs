@@ -1,4 +1,4 @@
-//! No security setting is ignored silently.
+//! Checks that no security setting is silently ignored.
 
 use ottla_config::{
     Check, Input, Key, Kind, Layers, Loaded, NoLookup, Rejected, RevocationConfig, Target, Texts,
@@ -24,7 +24,7 @@ fn other_value(key: &Key) -> String {
         (_, Kind::Boolean) => &["true", "false"][..],
         (_, Kind::Int | Kind::Short | Kind::Long) => &["120", "121"],
         (_, Kind::Double) => &["0.7"],
-        // Any other value turns the check on, as the default does.
+        // Any non-empty value enables hostname verification, just like the default.
         _ if key.name == "ssl.endpoint.identification.algorithm" => &[""],
         _ => &["other"],
     };

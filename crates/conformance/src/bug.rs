@@ -1,4 +1,4 @@
-//! Bugs that a [`Proxy`](crate::Proxy) puts into a broker on purpose. The client is told that all is well.
+//! Broker bugs that a [`Proxy`](crate::Proxy) injects. The client still receives a successful response.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -8,24 +8,24 @@ use ottla_record::BatchHeader;
 
 use crate::RawClient;
 
-/// What goes wrong with a batch, of a producer without idempotence that writes to one partition.
+/// How a batch is mishandled. Assumes a non-idempotent producer that writes to a single partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// It is acknowledged and not written.
+    /// The batch is acknowledged but not written.
     Drops,
-    /// It is written twice.
+    /// The batch is written twice.
     Doubles,
-    /// It is written after the next one.
+    /// The batch is written after the next batch.
     Swaps,
 }
 
 #[derive(Debug)]
 pub(crate) struct Bugged {
     bug: Bug,
-    /// Requests until it shows.
+    /// The number of requests left until the bug triggers.
     countdown: i64,
     held: Option<ProduceRequest>,
-    /// What a correct broker would answer to the next request.
+    /// The response that a correct broker would send to the next request.
     expected: ProduceResponse,
 }
 
@@ -39,7 +39,7 @@ impl Bugged {
         }
     }
 
-    /// Takes a request and returns its answer, each with its length in front.
+    /// Handles a Produce request and returns its response. Both frames are length-prefixed.
     pub(crate) fn produce(
         &mut self,
         broker: &str,

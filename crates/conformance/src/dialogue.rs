@@ -1,4 +1,4 @@
-//! A child process that answers questions: a line on its stdin, a line on its stdout, each a JSON value.
+//! A child process that speaks line-delimited JSON: requests on its stdin, responses on its stdout.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// A running program, which is killed on drop.
+/// A running child process, which is killed on drop.
 #[derive(Debug)]
 pub struct Dialogue {
     child: Child,
@@ -18,7 +18,7 @@ pub struct Dialogue {
 }
 
 impl Dialogue {
-    /// Starts the program. Its stderr goes to the file `OTTLA_DRIVER_LOG`, if that is set.
+    /// Starts the program. Its stderr is appended to the file named by `OTTLA_DRIVER_LOG`, if that is set.
     pub fn start(program: &mut Command) -> Result<Self> {
         let mut child = program
             .stdin(Stdio::piped())
@@ -28,9 +28,9 @@ impl Dialogue {
                 None => Stdio::null(),
             })
             .spawn()
-            .with_context(|| format!("cannot start {}", program.get_program().display()))?;
-        let input = child.stdin.take().context("stdin was asked for")?;
-        let output = child.stdout.take().context("stdout was asked for")?;
+            .with_context(|| format!("failed to start {}", program.get_program().display()))?;
+        let input = child.stdin.take().context("stdin is not piped")?;
+        let output = child.stdout.take().context("stdout is not piped")?;
         let (sender, answers) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -42,17 +42,17 @@ impl Dialogue {
         Ok(Self { child, input, answers })
     }
 
-    /// Returns its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Sends a question and waits for the answer, at most for `limit`.
+    /// Sends a request and waits up to `limit` for the response.
     pub fn ask(&mut self, question: &Value, limit: Duration) -> Result<Value> {
-        writeln!(self.input, "{question}").context("the program has ended")?;
+        writeln!(self.input, "{question}").context("the child process has exited")?;
         self.input.flush()?;
         let line = self.answers.recv_timeout(limit);
-        let line = line.with_context(|| format!("no answer to {question}"))?;
+        let line = line.with_context(|| format!("no response to {question}"))?;
         serde_json::from_str(&line).context(line)
     }
 }

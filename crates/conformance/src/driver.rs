@@ -1,4 +1,4 @@
-//! Runs a driver of foreign clients as a child process, with commands on its stdin and answers on its stdout.
+//! Runs a driver for third-party clients as a child process, with commands on its stdin and responses on its stdout.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,59 +11,59 @@ use serde_json::Value;
 
 use crate::dialogue::Dialogue;
 
-/// The longest that one command may take; a check of many records takes longest.
+/// The timeout for one command. Verifying many records is the slowest command.
 const ANSWER_LIMIT: Duration = Duration::from_secs(180);
 
 /// A running driver, which is killed on drop.
 #[derive(Debug)]
 pub struct Driver(Dialogue);
 
-/// The error that a client got instead of an answer.
+/// An error raised by a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// Name of the exception or error in the client's language.
+    /// The name of the exception or error in the client's language.
     pub error: String,
-    /// Its message.
+    /// The error message.
     pub message: String,
 }
 
 impl Driver {
-    /// Starts a driver of kafka-clients that connect to `bootstrap`.
+    /// Starts the kafka-clients (Java) driver, whose clients connect to `bootstrap`.
     pub fn start(bootstrap: &str) -> Result<Self> {
         let java = Java::find()?;
         let classes = compiled(&java)?;
-        // These programs are short but hold many records: no optimizing compiler, and enough memory.
+        // The driver is short-lived but holds many records: disable the optimizing JIT and allow a large heap.
         let java = java.with_flags(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx1g"]);
         Self::spawn(java.command(&[&classes], "Driver").arg(bootstrap))
     }
 
-    /// Starts a driver of another language.
+    /// Starts a driver written in another language.
     pub fn spawn(program: &mut Command) -> Result<Self> {
         Dialogue::start(program).map(Self)
     }
 
-    /// Returns its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.0.pid()
     }
 
-    /// Executes a command; an error of the client is an error here.
+    /// Executes a command and fails if the client raises an error.
     pub fn call(&mut self, command: &Value) -> Result<Value> {
         match self.attempt(command)? {
             Ok(answer) => Ok(answer),
-            Err(refused) => bail!("{command} was refused: {}: {}", refused.error, refused.message),
+            Err(refused) => bail!("{command} failed: {}: {}", refused.error, refused.message),
         }
     }
 
-    /// Executes a command that must be refused.
+    /// Executes a command that is expected to fail, and returns the client's error.
     pub fn refused(&mut self, command: &Value) -> Result<Refused> {
         match self.attempt(command)? {
-            Ok(answer) => bail!("{command} was accepted: {answer}"),
+            Ok(answer) => bail!("{command} succeeded unexpectedly: {answer}"),
             Err(refused) => Ok(refused),
         }
     }
 
-    /// Executes a command and returns either outcome.
+    /// Executes a command and returns its result or the client's error.
     pub fn attempt(&mut self, command: &Value) -> Result<std::result::Result<Value, Refused>> {
         let mut answer = self.0.ask(command, ANSWER_LIMIT)?;
         if let Some(error) = answer["error"].as_str() {
@@ -74,7 +74,8 @@ impl Driver {
     }
 }
 
-/// Returns the folder of the compiled driver, which is compiled once a process and only if a source has changed.
+/// Returns the driver's class directory. Compiles the driver at most once per process, and only if a source file has
+/// changed.
 fn compiled(java: &Java) -> Result<PathBuf> {
     static COMPILED: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     let compiled = COMPILED.get_or_init(|| {

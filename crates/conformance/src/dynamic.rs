@@ -1,5 +1,5 @@
-//! Messages as JSON, by the schema table and not by generated code: encodes requests from partial JSON, and decodes
-//! answers to complete JSON. Names are those of Kafka's own JSON converters.
+//! Converts messages to and from JSON using the schema table instead of generated code: encodes requests from partial
+//! JSON and decodes responses to complete JSON. Field names match Kafka's JSON converters.
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -9,42 +9,43 @@ use ottla_testkit::wire::{Shape, Value};
 use ottla_types::Uuid;
 use serde_json::{Map, Value as Json};
 
-/// Marks a text that is sent in ISO 8859-1, which is not valid UTF-8 if it has umlauts.
+/// Prefix of a string that is sent as ISO 8859-1, which is invalid UTF-8 if it contains umlauts.
 const LATIN_1: &str = "latin1:";
 
-/// The table of all requests and responses.
+/// The schema table of all requests and responses.
 pub const TABLE: &str = include_str!("../../protocol/schemas/rpc.schema");
 
-/// Encodes a request of which only some fields are given; the others have their defaults. Fields that this version
-/// lacks are left out, so that one text serves many versions.
+/// Encodes a request from partial JSON; omitted fields get their defaults. Fields that this version lacks are ignored,
+/// so the same JSON works for many versions.
 pub fn encode(message: &Message, version: i16, json: &Json) -> Result<Vec<u8>> {
     let shape = Shape { message, version };
     let value = struct_of(shape, shape.named(&message.name), json)?;
     Ok(shape.bytes(&value))
 }
 
-/// Decodes a whole answer.
+/// Decodes a response and fails on trailing bytes.
 pub fn decode(message: &Message, version: i16, bytes: Bytes) -> Result<Json> {
     let mut reader = Reader::new(bytes);
     let shape = Shape { message, version };
     let json = read_struct(shape, shape.named(&message.name), &mut reader)?;
     ensure!(
         reader.is_empty(),
-        "{} version {version}: {} bytes too many",
+        "{} version {version}: {} trailing bytes",
         message.name,
         reader.remaining()
     );
     Ok(json)
 }
 
-/// Returns Kafka's name of a field in JSON.
+/// Returns Kafka's JSON name for a field.
 fn camel(name: &str) -> String {
     let mut letters = name.chars();
     letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
 fn struct_of(shape: Shape<'_>, inner: &Struct, json: &Json) -> Result<Value> {
-    let given = json.as_object().with_context(|| format!("{}: {json} is no object", inner.name))?;
+    let given =
+        json.as_object().with_context(|| format!("{}: {json} is not an object", inner.name))?;
     for name in given.keys() {
         ensure!(
             inner.fields.iter().any(|f| camel(&f.name) == *name),
@@ -84,11 +85,11 @@ fn value_of(shape: Shape<'_>, ty: &Type, json: &Json) -> Result<Value> {
             Value::Bytes(ottla_testkit::codec::from_hex(hex))
         }
         (Type::Plain(_), Json::Number(value)) => Value::Number(value.as_i64().context("integer")?),
-        // A number that was kept from an earlier answer arrives as text.
+        // A number stored from an earlier response is substituted as a string.
         (Type::Plain(_), Json::String(text)) => {
             Value::Number(text.parse().with_context(|| text.clone())?)
         }
-        _ => bail!("{json} is no {ty:?}"),
+        _ => bail!("{json} is not a valid {ty:?}"),
     })
 }
 

@@ -1,5 +1,5 @@
-//! A well-behaved client, for tests of how a broker serves it while others misbehave.
-#![allow(clippy::indexing_slicing, reason = "a missing field of an answer is a failed test")]
+//! A well-behaved client, for testing how a broker serves it while other clients misbehave.
+#![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use ottla_types::Timestamp;
 
 use crate::RawClient;
 
-/// A well-behaved client, which uses one connection all the time.
+/// A well-behaved client that keeps using a single connection.
 #[derive(Debug)]
 pub struct Honest {
-    /// Its connection.
+    /// The connection to the broker.
     pub client: RawClient,
 }
 
@@ -29,7 +29,7 @@ impl Honest {
     /// Connects and creates the topic.
     ///
     /// # Errors
-    /// When the broker does not serve it.
+    /// Fails if the connection fails or the topic is not writable in time.
     pub fn start(node: &Node) -> Result<Self> {
         let mut client = RawClient::connect(node.bootstrap())?;
         let topic = CreatableTopic {
@@ -44,7 +44,7 @@ impl Honest {
             ..CreateTopicsRequest::default()
         };
         // A broker that has just started may still be fenced.
-        wait_until("the topic", Duration::from_secs(10), || {
+        wait_until("the topic to be created", Duration::from_secs(10), || {
             let created = client.call(ApiKey::CreateTopics, 5, &request);
             created.is_ok_and(|c: CreateTopicsResponse| c.topics[0].error_code == 0)
         })?;
@@ -53,26 +53,26 @@ impl Honest {
         Ok(honest)
     }
 
-    /// Writes `records` records of `bytes` bytes, one in each request, so that there is something to read.
+    /// Produces `records` records of `bytes` bytes each, one per request, so that there is data to fetch.
     ///
     /// # Errors
-    /// When the broker does not take them.
+    /// Fails if the broker rejects a record.
     pub fn fill(&mut self, records: u32, bytes: usize) -> Result<()> {
         let value = vec![b'h'; bytes];
         for _ in 0..records {
             let error = self.produce_value(&value)?;
-            ensure!(error == 0, "produce answered {error}");
+            ensure!(error == 0, "produce returned error {error}");
         }
         Ok(())
     }
 
-    /// Writes one record and reads the partition; `turn` is for the error message.
+    /// Produces one record and fetches the partition. `turn` is only used in error messages.
     ///
     /// # Errors
-    /// When the broker answers with an error, or without records.
+    /// Fails if the broker returns an error or no records.
     pub fn work(&mut self, turn: i64) -> Result<()> {
         let error = self.produce()?;
-        ensure!(error == 0, "turn {turn}: produce answered {error}");
+        ensure!(error == 0, "round {turn}: produce returned error {error}");
         let partition = FetchPartition {
             partition: 0,
             partition_max_bytes: 1 << 20,
@@ -93,10 +93,14 @@ impl Honest {
         };
         let answer: FetchResponse = self.client.call(ApiKey::Fetch, 11, &request)?;
         let partition = &answer.responses[0].partitions[0];
-        ensure!(partition.error_code == 0, "turn {turn}: fetch answered {}", partition.error_code);
+        ensure!(
+            partition.error_code == 0,
+            "round {turn}: fetch returned error {}",
+            partition.error_code
+        );
         ensure!(
             partition.records.as_ref().is_some_and(|r| !r.is_empty()),
-            "turn {turn}: nothing fetched"
+            "round {turn}: fetch returned no records"
         );
         Ok(())
     }
@@ -106,7 +110,7 @@ impl Honest {
     }
 
     fn produce_value(&mut self, value: &[u8]) -> Result<i16> {
-        // The current time: retention would delete a record with an old timestamp.
+        // Use the current time, because retention would delete a record with an old timestamp.
         let since = std::time::UNIX_EPOCH.elapsed()?.as_millis();
         let now = Timestamp(i64::try_from(since)?);
         let mut builder = BatchBuilder::new(Compression::None);

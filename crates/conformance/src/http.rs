@@ -1,4 +1,4 @@
-//! A minimal HTTP client for tests: one request and one answer on each connection.
+//! A minimal HTTP client for tests: one request per connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Sends a request and returns the body of the answer, whatever its status.
+/// Sends a request and returns the response body, regardless of the status code.
 ///
 /// # Errors
-/// When the connection fails, or no answer arrives in time.
+/// Fails if the connection fails or the response times out.
 pub fn http(address: &str, method: &str, path: &str, form: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(LIMIT))?;
@@ -23,6 +23,6 @@ pub fn http(address: &str, method: &str, path: &str, form: &str) -> Result<Strin
     )?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("no body")?;
+    let (_, body) = answer.split_once("\r\n\r\n").context("the HTTP response has no body")?;
     Ok(body.to_owned())
 }

@@ -1,10 +1,9 @@
-//! Foreign clients against the real binary.
+//! Conformance tests that run third-party clients against the real binary.
 //!
-//! The tests start a node as a user would, use it with clients that are not ours, and compare the results. Every test
-//! can also run against Apache Kafka (`OTTLA_CONFORMANCE_TARGET=kafka`), which shows that the test is right, and many
-//! against three nodes with three replicas of everything (`cluster`). This crate does not depend on the broker's
-//! internals.
-#![allow(clippy::indexing_slicing, reason = "a missing field of an answer is a failed test")]
+//! The tests start a node as a user would, drive it with third-party clients, and check the results. Every test can
+//! also run against Apache Kafka (`OTTLA_CONFORMANCE_TARGET=kafka`), which validates the test itself, and many can run
+//! against three nodes with replication factor 3 (`cluster`). This crate does not depend on the broker's internals.
+#![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod bug;
 mod dialogue;
@@ -31,7 +30,7 @@ pub use raw::{RawClient, frame};
 pub use setup::{Setup, repeat, run_tool, tool_class};
 pub use tools::Tools;
 
-/// Skips the test with a message if Java and Kafka's jars are missing; in continuous integration that is a failure.
+/// Skips the test with a message if Java or Kafka's jars are missing. In CI the test fails instead.
 #[macro_export]
 macro_rules! ensure_java {
     () => {

@@ -7,10 +7,10 @@ use ottla_protocol::{ProduceRequest, produce_request};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 
-/// The version of Produce that is used: it names topics, and every broker since Kafka 2.7 speaks it.
+/// The Produce version to use. It identifies topics by name, and every broker since Kafka 2.7 supports it.
 pub const PRODUCE: i16 = 9;
 
-/// A request with one batch of equal records; `acks` as on the wire.
+/// Builds a request with one batch of identical records. `acks` is the wire value.
 pub fn produce(
     place: (&str, i32),
     acks: i16,
@@ -20,7 +20,7 @@ pub fn produce(
     Ok(produce_batch(place, acks, batch(value, records)?))
 }
 
-/// A request with this batch.
+/// Builds a request that contains `batch`.
 pub fn produce_batch((topic, partition): (&str, i32), acks: i16, batch: Bytes) -> ProduceRequest {
     let data = produce_request::PartitionProduceData {
         index: partition,
@@ -34,7 +34,7 @@ pub fn produce_batch((topic, partition): (&str, i32), acks: i16, batch: Bytes) -
     ProduceRequest { acks, timeout_ms: 30_000, topic_data: [topic].into(), ..Default::default() }
 }
 
-/// An uncompressed batch of equal records without keys.
+/// Builds an uncompressed batch of identical records without keys.
 pub fn batch(value: &[u8], records: usize) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(Compression::None);
     for _ in 0..records {

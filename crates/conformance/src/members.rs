@@ -1,4 +1,4 @@
-//! Group members that the driver runs: their partitions, and the wait until all partitions are assigned.
+//! Helpers for the group members that the driver runs: reading assignments and waiting for a rebalance to complete.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use crate::Setup;
 
-/// The longest that a group may take to settle.
+/// The timeout for a group to stabilize.
 const SETTLE: Duration = Duration::from_secs(60);
 
 impl Setup {
-    /// Returns the partitions of a member, which must have no error.
+    /// Returns the partitions assigned to a member. Panics if the member has failed.
     pub fn assigned(&mut self, member: &str) -> Vec<String> {
         let state =
             self.driver.call(&json!({"do": "member.state", "member": member})).unwrap_or_default();
@@ -21,7 +21,7 @@ impl Setup {
         list.iter().map(|p| p.as_str().unwrap_or_default().to_string()).collect()
     }
 
-    /// Waits until these members share `partitions` partitions, each with at least one.
+    /// Waits until `partitions` partitions are distributed across these members and each member has at least one.
     pub fn wait_for_balance(&mut self, members: &[&str], partitions: usize) -> Result<()> {
         let mut last = Vec::new();
         let balanced = wait_until("a balanced group", SETTLE, || {
@@ -35,10 +35,10 @@ impl Setup {
         balanced.map_err(|e| e.context(format!("{last:?}\n{}", self.node.tail())))
     }
 
-    /// Waits until a member has an error that begins with `error`.
+    /// Waits until a member fails with an error that starts with `error`.
     pub fn wait_for_refusal(&mut self, member: &str, error: &str) -> Result<()> {
         let mut last = Value::Null;
-        let refused = wait_until("a refusal", SETTLE, || {
+        let refused = wait_until("the member to fail", SETTLE, || {
             let state = self.driver.call(&json!({"do": "member.state", "member": member}));
             last = state.unwrap_or_default();
             last["error"].as_str().is_some_and(|e| e.starts_with(error))

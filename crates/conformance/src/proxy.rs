@@ -1,7 +1,7 @@
-//! A proxy between clients and brokers that knows the protocol: it can hold a single request and deliver it later, as
-//! a network may after a lost connection, drop answers, or block all traffic.
+//! A protocol-aware proxy between clients and brokers. It can hold a single request and deliver it later (as a network
+//! may after a lost connection), drop responses, or block all traffic.
 //!
-//! It has an address for each broker, and replaces the brokers' addresses in all answers by these.
+//! It listens on one address per broker and rewrites the broker addresses in all responses to these addresses.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,10 +20,10 @@ use ottla_protocol::{
 
 use crate::bug::{Bug, Bugged};
 
-/// The longest wait for the answer to a held request after its release.
+/// The timeout for the response to a held request after it is released.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// The proxy; it listens as long as the process lives.
+/// The proxy. It listens until the process exits.
 #[derive(Debug)]
 pub struct Proxy {
     bootstrap: String,
@@ -32,17 +32,17 @@ pub struct Proxy {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The proxy's port for each broker's port.
+    /// Maps each broker port to its proxy port.
     ports: BTreeMap<i32, i32>,
     traps: Mutex<Vec<(ApiKey, Sender<Held>)>>,
-    /// Kinds of answers of which every n-th is dropped: n, and the number of answers so far.
+    /// The APIs for which every n-th response is dropped: n, and the number of responses so far.
     lost: Mutex<BTreeMap<ApiKey, (u32, u32)>>,
     bug: Mutex<Option<Bugged>>,
     cut: Mutex<bool>,
     healed: Condvar,
 }
 
-/// API and version of the requests in flight, by correlation id: the answers are decoded with them.
+/// The API and version of each in-flight request by correlation id, needed to decode the responses.
 type Asked = Arc<Mutex<BTreeMap<i32, (ApiKey, i16)>>>;
 
 /// A request that the proxy holds back.
@@ -53,7 +53,7 @@ pub struct Held {
 }
 
 impl Proxy {
-    /// Starts the proxy before these brokers, as `host:port` separated by commas.
+    /// Starts the proxy in front of `brokers`, a comma-separated list of `host:port`.
     pub fn start(brokers: &str) -> Result<Self> {
         let mut doors = Vec::new();
         let mut shared = Shared::default();
@@ -80,25 +80,25 @@ impl Proxy {
         Ok(Self { bootstrap: bootstrap.join(","), shared })
     }
 
-    /// Returns the proxy's addresses, for clients to connect to.
+    /// Returns the proxy's addresses, for use as bootstrap servers.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 
-    /// Holds the next request of this kind. Its connection gets no more answers; a retry on another connection
-    /// passes.
+    /// Holds the next request of this API. Its connection receives no more responses; a retry on another connection is
+    /// forwarded.
     pub fn hold(&self, api: ApiKey) -> Receiver<Held> {
         let (sender, held) = channel();
         lock(&self.shared.traps).push((api, sender));
         held
     }
 
-    /// Drops one in `one_in` answers of this kind, and closes the connection.
+    /// Drops one in `one_in` responses of this API and closes the connection each time.
     pub fn lose_answers(&self, api: ApiKey, one_in: u32) {
         lock(&self.shared.lost).insert(api, (one_in, 0));
     }
 
-    /// Makes the brokers seem to have a bug, which shows once, after so many Produce requests.
+    /// Injects a broker bug that triggers once, after `after` Produce requests.
     pub fn plant(&self, bug: Bug, after: u32) {
         *lock(&self.shared.bug) = Some(Bugged::new(bug, after));
     }
@@ -108,7 +108,7 @@ impl Proxy {
         *lock(&self.shared.cut) = true;
     }
 
-    /// Delivers everything that was held back by [`Proxy::cut`], and lets traffic pass again.
+    /// Delivers everything that [`Proxy::cut`] held back and resumes forwarding.
     pub fn heal(&self) {
         *lock(&self.shared.cut) = false;
         self.shared.healed.notify_all();
@@ -116,12 +116,12 @@ impl Proxy {
 }
 
 impl Held {
-    /// Delivers the request to the broker and returns the answer.
+    /// Delivers the request to the broker and returns the response.
     pub fn release<A: Message>(self) -> Result<A> {
         let mut stream = TcpStream::connect(&self.broker)?;
         stream.set_read_timeout(Some(LIMIT))?;
         stream.write_all(&self.frame)?;
-        let answer = read_frame(&mut stream)?.context("no answer")?;
+        let answer = read_frame(&mut stream)?.context("no response")?;
         let (api, version, _) = header(&self.frame)?;
         let skipped = 4 + head_len(api, version);
         decode_exact(Bytes::from(answer).slice(skipped..), version).context(A::NAME)
@@ -149,12 +149,12 @@ impl Shared {
         let mut traps = lock(&self.traps);
         let Some(at) = traps.iter().position(|(kind, _)| *kind == api) else { return false };
         let (_, sender) = traps.remove(at);
-        // If the receiver is gone, the request is not held and passes.
+        // If the receiver was dropped, the request is forwarded instead of held.
         sender.send(Held { broker: broker.to_owned(), frame: frame.to_vec() }).is_ok()
     }
 }
 
-/// Forwards a connection until one side ends it.
+/// Forwards traffic on a connection until either side closes it.
 fn carry(shared: &Arc<Shared>, broker: &str, near: TcpStream, far: TcpStream) -> Result<()> {
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
@@ -187,7 +187,7 @@ fn requests(
     while let Some(frame) = read_frame(near)? {
         let (api, version, correlation) = header(&frame)?;
         if shared.is_trapped(api, broker, &frame) {
-            // The client waits for an answer until it closes the connection.
+            // The client waits for a response until it closes the connection.
             std::io::copy(near, &mut std::io::sink())?;
             return Ok(());
         }
@@ -210,7 +210,9 @@ fn answers(
     near: &mut TcpStream,
 ) -> Result<()> {
     while let Some(frame) = read_frame(far)? {
-        let correlation = i32::from_be_bytes(*frame[4..].first_chunk().context("an answer")?);
+        let correlation = i32::from_be_bytes(
+            *frame[4..].first_chunk().context("the response has no correlation id")?,
+        );
         let question = lock(asked).remove(&correlation);
         let frame = match question {
             Some((api, _)) if shared.is_lost(api) => return Ok(()),
@@ -223,32 +225,35 @@ fn answers(
     Ok(())
 }
 
-/// Reads a request or an answer with its length in front; `None` at the end.
+/// Reads a length-prefixed request or response. Returns `None` at the end of the stream.
 fn read_frame(stream: &mut TcpStream) -> Result<Option<Vec<u8>>> {
     let mut frame = vec![0; 4];
     if stream.read_exact(&mut frame).is_err() {
         return Ok(None);
     }
-    let length = i32::from_be_bytes(*frame.first_chunk().context("a length")?);
+    let length = i32::from_be_bytes(*frame.first_chunk().context("missing length prefix")?);
     frame.resize(4 + usize::try_from(length)?, 0);
     stream.read_exact(&mut frame[4..])?;
     Ok(Some(frame))
 }
 
-/// Returns API, version and correlation id of a request.
+/// Returns the API key, version and correlation id of a request.
 fn header(frame: &[u8]) -> Result<(ApiKey, i16, i32)> {
-    ensure!(frame.len() >= 12, "a request of {} bytes", frame.len());
+    ensure!(frame.len() >= 12, "the request has only {} bytes", frame.len());
     let short = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
-    let api = ApiKey::from_key(short(4)).context("an unknown request")?;
-    Ok((api, short(6), i32::from_be_bytes(*frame[8..].first_chunk().context("a number")?)))
+    let api = ApiKey::from_key(short(4)).context("unknown API key")?;
+    Ok((
+        api,
+        short(6),
+        i32::from_be_bytes(*frame[8..].first_chunk().context("the request has no correlation id")?),
+    ))
 }
 
-/// Returns the length of an answer's header.
 fn head_len(api: ApiKey, version: i16) -> usize {
     if api.response_header_version(version) == 0 { 4 } else { 5 }
 }
 
-/// Replaces the brokers' addresses in an answer by the proxy's.
+/// Replaces the broker addresses in a response with the proxy's addresses.
 fn with_own_addresses(
     shared: &Shared,
     api: ApiKey,

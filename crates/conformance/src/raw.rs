@@ -1,5 +1,5 @@
-//! A connection that sends exactly the bytes it is given: for hostile input, and for sending the same request to two
-//! brokers.
+//! A connection that sends exactly the bytes it is given. Used for malformed input and for sending the same request to
+//! two brokers.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,10 +13,10 @@ use ottla_protocol::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-/// The longest that a broker may take for one answer.
+/// The read and write timeout.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// One connection.
+/// A single connection to a broker.
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
@@ -24,7 +24,7 @@ pub struct RawClient {
 }
 
 impl RawClient {
-    /// Connects.
+    /// Connects to `address`.
     pub fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).with_context(|| address.to_string())?;
         stream.set_nodelay(true)?;
@@ -33,24 +33,24 @@ impl RawClient {
         Ok(Self { stream, correlation_id: 0 })
     }
 
-    /// Logs in with the mechanism PLAIN.
+    /// Authenticates with SASL/PLAIN.
     pub fn log_in(&mut self, user: &str, password: &str) -> Result<()> {
         let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
         let shaken: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &request)?;
-        ensure!(shaken.error_code == 0, "PLAIN is not offered: {shaken:?}");
+        ensure!(shaken.error_code == 0, "the PLAIN mechanism is not enabled: {shaken:?}");
         let request =
             SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{password}").into() };
         let known: SaslAuthenticateResponse = self.call(ApiKey::SaslAuthenticate, 2, &request)?;
-        ensure!(known.error_code == 0, "{user} was refused: {known:?}");
+        ensure!(known.error_code == 0, "{user} failed authentication: {known:?}");
         Ok(())
     }
 
-    /// Returns the connection itself.
+    /// Returns the underlying TCP stream.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
-    /// Sends a request and decodes its answer.
+    /// Sends a request and decodes its response.
     pub fn call<Q: Message, A: Message>(
         &mut self,
         api: ApiKey,
@@ -62,28 +62,31 @@ impl RawClient {
         decode_exact(answer, version).with_context(|| format!("{} version {version}", A::NAME))
     }
 
-    /// Sends the body of a request and returns the body of its answer.
+    /// Sends a request body and returns the response body.
     pub fn exchange(&mut self, api: ApiKey, version: i16, body: &[u8]) -> Result<Bytes> {
         self.correlation_id += 1;
         self.stream.write_all(&frame(api, version, self.correlation_id, body)?)?;
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
-            .with_context(|| format!("no answer to {api} version {version}"))?;
+            .with_context(|| format!("no response to {api} version {version}"))?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
         let mut answer = vec![0; length];
         self.stream.read_exact(&mut answer)?;
         let header_version = api.response_header_version(version);
         let header_length = if header_version == 0 { 4 } else { 5 };
         let answer = Bytes::from(answer);
-        ensure!(answer.len() >= header_length, "an answer of {length} bytes");
+        ensure!(answer.len() >= header_length, "the response has only {length} bytes");
         let header: ResponseHeader = decode_exact(answer.slice(..header_length), header_version)?;
-        ensure!(header.correlation_id == self.correlation_id, "the answer to another request");
+        ensure!(
+            header.correlation_id == self.correlation_id,
+            "the response has the wrong correlation id"
+        );
         Ok(answer.slice(header_length..))
     }
 
-    /// Sends any bytes, shuts down its side of the connection, and reads answers until the broker closes it or
-    /// `limit` passes. Returns the number of complete answers.
+    /// Sends arbitrary bytes, shuts down the write half, and reads responses until the broker closes the connection or
+    /// `limit` elapses. Returns the number of complete responses.
     pub fn blurt(mut self, bytes: &[u8], limit: Duration) -> u32 {
         self.stream.set_read_timeout(Some(limit)).ok();
         if self.stream.write_all(bytes).is_err() || self.stream.shutdown(Shutdown::Write).is_err() {
@@ -102,7 +105,7 @@ impl RawClient {
     }
 }
 
-/// Encodes a whole request with its length in front.
+/// Encodes a request frame: length prefix, header and body.
 pub fn frame(api: ApiKey, version: i16, correlation_id: i32, body: &[u8]) -> Result<Vec<u8>> {
     let header = RequestHeader {
         request_api_key: api.key(),

@@ -1,10 +1,10 @@
-//! A script of requests, executed on a broker; the same script on two brokers, compared field by field.
+//! Runs a script of requests against a broker, and compares the responses of two brokers field by field.
 //!
-//! One request a line: `Metadata 0-13 {"topics": [{"name": "t"}]}`, with `*` for all versions, and `@` in front if it
-//! goes to the controller's own listener. Indented lines below it say `keep NAME = PATH` (stores a value of the
-//! answer, which later requests may use as `{NAME}`), `until PATH = VALUE` (repeats the request until the answer has
-//! this value) and `differs REASON` (the answers are expected to differ). `{v}` is the version, `"batch:..."` a
-//! record batch that `batch` describes, and `"latin1:..."` a text in the bytes of ISO 8859-1.
+//! Each line is one request: `Metadata 0-13 {"topics": [{"name": "t"}]}`, with `*` for all versions and a leading `@`
+//! to send it to the controller listener. Indented lines below it are directives: `keep NAME = PATH` (stores a response
+//! value, which later requests can use as `{NAME}`), `until PATH = VALUE` (repeats the request until the response has
+//! this value) and `differs REASON` (the responses are expected to differ). `{v}` is the version, `"batch:..."` is a
+//! record batch in the syntax of the `batch` module, and `"latin1:..."` is a string encoded as ISO 8859-1.
 
 mod batch;
 
@@ -23,28 +23,28 @@ use crate::raw::RawClient;
 
 pub use batch::repacked;
 
-/// The longest that `until` repeats a request.
+/// How long `until` keeps repeating a request.
 const UNTIL_LIMIT: Duration = Duration::from_secs(30);
 
-/// One line of a script.
+/// One request of a script, with its directives.
 #[derive(Debug)]
 pub struct Step {
-    /// Line in the script, from 1.
+    /// The 1-based line number in the script.
     pub line: usize,
     /// The API.
     pub api: ApiKey,
     /// Versions in which the request is sent.
     pub versions: RangeInclusive<i16>,
-    /// Whether the request goes to the controller's listener.
+    /// Whether the request is sent to the controller listener.
     pub at_controller: bool,
     text: String,
     keep: Vec<(String, String)>,
     until: Option<(String, Json)>,
-    /// Why the answers of the two brokers are expected to differ.
+    /// Why the responses of the two brokers are expected to differ.
     pub differs: Option<String>,
 }
 
-/// Reads a script.
+/// Parses a script.
 pub fn parse(text: &str) -> Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
     for (at, line) in text.lines().enumerate() {
@@ -79,9 +79,8 @@ fn parse_request(line: usize, text: &str) -> Result<Step> {
     let (text, at_controller) = text.strip_prefix('@').map_or((text, false), |text| (text, true));
     let mut words = text.splitn(3, ' ');
     let (name, versions) = (words.next().context("API")?, words.next().context("versions")?);
-    let api = ApiKey::all()
-        .find(|a| a.name() == name)
-        .with_context(|| format!("no API is called {name}"))?;
+    let api =
+        ApiKey::all().find(|a| a.name() == name).with_context(|| format!("unknown API {name}"))?;
     let all = api.versions();
     let versions = match versions.split_once('-') {
         _ if versions == "*" => all,
@@ -102,17 +101,17 @@ fn parse_request(line: usize, text: &str) -> Result<Step> {
     })
 }
 
-/// Where a client connects, and as whom.
+/// A listener address and the credentials to use there.
 #[derive(Clone, Debug)]
 pub struct Entrance {
     /// Address of a listener.
     pub address: String,
-    /// User and password, for a listener with a login.
+    /// The user name and password, if the listener requires authentication.
     pub login: Option<(String, String)>,
 }
 
 impl Entrance {
-    /// An entrance without a login.
+    /// Creates an endpoint without authentication.
     pub fn open(address: &str) -> Self {
         Self { address: address.to_owned(), login: None }
     }
@@ -138,25 +137,25 @@ impl Connection {
     }
 }
 
-/// A broker that executes a script.
+/// Runs script steps against one node.
 #[derive(Debug)]
 pub struct Side {
     broker: Connection,
     controller: Connection,
     names: BTreeMap<String, String>,
-    /// Values that only this broker has, with the words that replace them in answers.
+    /// Node-specific values, and the placeholders that replace them in responses.
     own: Vec<(String, &'static str)>,
     messages: Vec<Message>,
 }
 
 impl Side {
-    /// Connects.
+    /// Connects to the node's broker and controller listeners without authentication.
     pub fn connect(node: &Node) -> Result<Self> {
         let entrances = [node.bootstrap(), node.controller()].map(Entrance::open);
         Self::enter(node, entrances)
     }
 
-    /// Connects by an entrance for the requests to the broker, and one for those to the controller.
+    /// Connects to one endpoint for broker requests and another for controller requests.
     pub fn enter(node: &Node, [broker, controller]: [Entrance; 2]) -> Result<Self> {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_string();
         let own = vec![
@@ -173,20 +172,20 @@ impl Side {
         })
     }
 
-    /// Lets the next requests to the broker, or to the controller, come from another client.
+    /// Replaces the broker or controller connection, so that later requests come from a different client.
     pub fn change_client(&mut self, to: Entrance, at_controller: bool) -> Result<()> {
         let connection = if at_controller { &mut self.controller } else { &mut self.broker };
         *connection = Connection::new(to)?;
         Ok(())
     }
 
-    /// Executes one version of a step, repeats it as `until` says, and stores the values of `keep`.
+    /// Executes one version of a step, repeats it until its `until` condition holds, and stores its `keep` values.
     pub fn execute(&mut self, step: &Step, version: i16) -> Result<Json> {
         let answer = match &step.until {
             None => self.ask(step, version)?,
             Some((path, wanted)) => {
                 let mut last = Json::Null;
-                let waited = wait_for("the wanted answer", UNTIL_LIMIT, || {
+                let waited = wait_for("the expected response", UNTIL_LIMIT, || {
                     last = self.ask(step, version).unwrap_or_else(|e| format!("{e:#}").into());
                     (find(&last, path) == Some(wanted)).then_some(())
                 });
@@ -226,11 +225,11 @@ impl Side {
         }
     }
 
-    /// Replaces this broker's own values and the stored values by their names.
+    /// Replaces node-specific and stored values with their placeholders.
     fn named(&self, json: Json) -> Json {
         match json {
             Json::Array(items) => items.into_iter().map(|i| self.named(i)).collect(),
-            // The digits of a port may occur in the hexadecimal bytes of records.
+            // The digits of a port may also occur in hex-encoded records.
             Json::Object(fields) => fields
                 .into_iter()
                 .map(
@@ -247,7 +246,7 @@ impl Side {
                 let own = self.own.iter();
                 let mut text =
                     own.fold(text, |text, (value, name)| text.replace(value.as_str(), name));
-                // Short values are ordinary words and numbers, which must be equal without replacement.
+                // Short values are ordinary words and numbers, which must match without replacement.
                 for (name, value) in self.names.iter().filter(|(_, v)| v.len() >= 16) {
                     text = text.replace(value.as_str(), &format!("<{name}>"));
                 }
@@ -260,7 +259,7 @@ impl Side {
 
 fn message<'a>(messages: &'a [Message], api: &str, kind: &str) -> Result<&'a Message> {
     let name = format!("{api}{kind}");
-    messages.iter().find(|m| m.name == name).with_context(|| format!("no message is called {name}"))
+    messages.iter().find(|m| m.name == name).with_context(|| format!("unknown message {name}"))
 }
 
 /// Returns the value at a path such as `topics[0].partitions[1].errorCode`.
@@ -276,7 +275,7 @@ fn find<'a>(json: &'a Json, path: &str) -> Option<&'a Json> {
     Some(here)
 }
 
-/// Returns the paths at which two answers differ, with both values.
+/// Returns the paths at which two responses differ, with both values.
 pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     // A closed connection is one difference, not one for each field.
     if left.is_string() != right.is_string() {
@@ -309,7 +308,7 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     different
 }
 
-/// Returns the outermost element `name[label]` on the way to `path` that this side lacks.
+/// Returns the outermost array element `name[label]` in `path` that this side lacks.
 fn missing_element(side: &BTreeMap<String, String>, path: &str) -> Option<String> {
     let ends = path.match_indices("].").map(|(at, _)| at + 1);
     let mut elements = ends.map(|end| &path[..end]);
@@ -320,7 +319,7 @@ fn missing_element(side: &BTreeMap<String, String>, path: &str) -> Option<String
     elements.find(|element| !has(element)).map(String::from)
 }
 
-/// Shows the fields of an element in one line.
+/// Formats the fields of an element on one line.
 fn summary(side: &BTreeMap<String, String>, element: &str) -> String {
     let fields =
         side.range(element.to_string()..).take_while(|(path, _)| path.starts_with(element));
@@ -348,7 +347,7 @@ fn flatten_into(json: &Json, path: String, flat: &mut BTreeMap<String, String>) 
             let key = identity(items);
             let mut items: Vec<&Json> = items.iter().collect();
             if key.is_none() {
-                // Lists whose elements have no name may come in any order.
+                // Arrays whose elements have no identifying field may be in any order.
                 items.sort_by_key(|i| {
                     (i.get("resourceName").map(ToString::to_string), i.to_string())
                 });

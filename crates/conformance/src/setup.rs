@@ -1,4 +1,4 @@
-//! A node and a driver for one test, and Kafka's tools by the names of their scripts.
+//! The test fixture (a node and a driver), and helpers that run Kafka's tools by script name.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::driver::Driver;
 
-/// The longest that one tool may run.
+/// The timeout for one tool run.
 const TOOL_LIMIT: Duration = Duration::from_secs(90);
 
-/// Kafka's scripts and the classes behind them.
+/// Kafka's scripts and their main classes.
 const TOOLS: &[(&str, &str)] = &[
     ("kafka-topics", "org.apache.kafka.tools.TopicCommand"),
     ("kafka-client-metrics", "org.apache.kafka.tools.ClientMetricsCommand"),
@@ -45,7 +45,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
 
-/// A running node and clients for it.
+/// A running node and a driver connected to it.
 #[derive(Debug)]
 pub struct Setup {
     /// The node.
@@ -55,43 +55,43 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Starts a new node of the tested kind, and a driver.
+    /// Starts a node of the kind under test, and a driver.
     pub fn start() -> Result<Self> {
         Self::with(NodeOptions::default())
     }
 
-    /// Does the same as [`Setup::start`], with more properties.
+    /// Like [`Setup::start`], with additional node properties.
     pub fn with(options: NodeOptions) -> Result<Self> {
         let node = Node::start_target(options)?;
         let driver = Driver::start(node.bootstrap())?;
         Ok(Self { node, driver })
     }
 
-    /// Creates a topic with the tested cluster's usual number of replicas.
+    /// Creates a topic with the default replication factor of the cluster under test.
     pub fn topic(&mut self, name: &str, partitions: u32) -> Result<()> {
         self.driver
             .call(&json!({"do": "createTopics", "topic": name, "partitions": partitions}))?;
         Ok(())
     }
 
-    /// Runs one of Kafka's tools by its script's name and returns its output and exit code.
+    /// Runs a Kafka tool by script name and returns its output and exit code.
     pub fn tool(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<Ran> {
         run_tool(name, arguments, stdin)
     }
 
-    /// Runs a tool with `--bootstrap-server`, which must end with code 0. Returns its standard output.
+    /// Runs a tool with `--bootstrap-server` and returns its stdout. Fails unless it exits with code 0.
     pub fn online(&self, name: &str, arguments: &[&str]) -> Result<String> {
         self.online_with(name, arguments, "")
     }
 
-    /// Does the same as [`Setup::online`], with standard input.
+    /// Like [`Setup::online`], with input on stdin.
     pub fn online_with(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<String> {
         let mut all = vec!["--bootstrap-server", self.node.bootstrap()];
         all.extend(arguments);
         let ran = run_tool(name, &all, stdin)?;
         ensure!(
             ran.code == Some(0),
-            "{name} {arguments:?} ended with {:?}\n{}{}\n{}",
+            "{name} {arguments:?} exited with {:?}\n{}{}\n{}",
             ran.code,
             ran.stdout,
             ran.stderr,
@@ -100,25 +100,26 @@ impl Setup {
         Ok(ran.stdout)
     }
 
-    /// Executes a driver command; on failure the error has the end of the node's log.
+    /// Executes a driver command. On failure, the error includes the tail of the node's log.
     pub fn call(&mut self, command: Value) -> Result<Value> {
         let called = self.driver.call(&command);
         called.with_context(|| self.node.tail())
     }
 }
 
-/// Runs one of Kafka's tools by its script's name, without a node.
+/// Runs a Kafka tool by script name, without a node.
 pub fn run_tool(name: &str, arguments: &[&str], stdin: &str) -> Result<Ran> {
     Java::find()?.run(tool_class(name)?, arguments, stdin, TOOL_LIMIT)
 }
 
-/// Returns the main class behind one of Kafka's scripts.
+/// Returns the main class of a Kafka script.
 pub fn tool_class(name: &str) -> Result<&'static str> {
     let class = TOOLS.iter().find(|t| t.0 == name).map(|t| t.1);
-    class.with_context(|| format!("no tool is called {name}"))
+    class.with_context(|| format!("unknown tool {name}"))
 }
 
-/// Returns the number of repetitions: the value of `variable`, which longer xtask commands set, or `own`.
+/// Returns the number of repetitions: the environment variable `variable`, which long xtask runs set, or else
+/// `default`.
 pub fn repeat(variable: &str, own: u32) -> u32 {
     std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(own)
 }

@@ -1,4 +1,4 @@
-//! Connections that make no progress, for tests of how a broker serves other clients meanwhile.
+//! Connections that make no progress, for testing how a broker serves other clients in the meantime.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -9,13 +9,13 @@ use ottla_protocol::{ApiKey, FetchRequest, fetch_request};
 
 use crate::frame;
 
-/// Versions that name topics, which every broker since Kafka 2.7 speaks.
+/// A Fetch version that identifies topics by name. Every broker since Kafka 2.7 supports it.
 const FETCH: i16 = 12;
 
-/// Opens consumers that request all of partition 0 ten times and never read an answer.
+/// Opens consumer connections that fetch all of partition 0 ten times and never read a response.
 ///
 /// # Errors
-/// When the broker refuses a connection.
+/// Fails if the broker rejects a connection.
 pub fn stalled(bootstrap: &str, topic: &str, number: u32) -> Result<Vec<TcpStream>> {
     let partition = fetch_request::FetchPartition {
         partition: 0,
@@ -45,11 +45,11 @@ pub fn stalled(bootstrap: &str, topic: &str, number: u32) -> Result<Vec<TcpStrea
     (0..number).map(stalled).collect()
 }
 
-/// Opens connections that send nothing, half a length, a part of a large request, or only shut down their side: a
-/// quarter each.
+/// Opens half-open connections. A quarter each send nothing, send half a length prefix, send part of a large request,
+/// or only shut down their write half.
 ///
 /// # Errors
-/// When the broker refuses a connection.
+/// Fails if the broker rejects a connection.
 pub fn half_open(bootstrap: &str, number: u32) -> Result<Vec<TcpStream>> {
     let request = frame(ApiKey::Produce, 9, 1, &[0; 1 << 20])?;
     let half_open = |turn| {

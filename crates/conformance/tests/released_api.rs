@@ -1,6 +1,7 @@
-//! The public items of the embeddable crates, used as programs for each release use them. The test is that this compiles.
+//! Uses the public items of the embeddable crates the way programs written for each release do. The test passes if this
+//! file compiles.
 //!
-//! An error here is a broken promise: bring the item back, deprecated if it has a better name.
+//! A compile error here is a breaking API change. Restore the item, as a deprecated alias if it was renamed.
 #![allow(
     warnings,
     deprecated,

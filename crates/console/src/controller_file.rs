@@ -1,18 +1,18 @@
-//! Node id, directory id and listeners of a controller, read from its `server.properties` and `meta.properties`.
+//! A controller's node ID, directory ID and listeners, read from its `server.properties` and `meta.properties`.
 //!
-//! Errors have Kafka's texts, since `kafka-metadata-quorum` prints them.
+//! The error messages match Kafka's, since `kafka-metadata-quorum` prints them.
 
 use std::path::Path;
 
 use ottla_client::HostPort;
 use ottla_types::{NodeId, Uuid};
 
-/// A controller of this machine.
+/// The identity and endpoints of a local controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerFile {
     /// `node.id`.
     pub id: NodeId,
-    /// Id of the directory with its metadata.
+    /// ID of its metadata log directory.
     pub directory: Uuid,
     /// Addresses of its controller listeners, in the order of `controller.listener.names`.
     pub endpoints: Vec<(String, HostPort)>,
@@ -21,7 +21,7 @@ pub struct ControllerFile {
 const DOUBT: &str = "Is this a valid controller configuration file?";
 
 impl ControllerFile {
-    /// Reads the file and `meta.properties` in the directory that it names.
+    /// Reads a `server.properties`, and the `meta.properties` in its metadata log directory.
     pub fn read(path: &Path) -> Result<Self, String> {
         let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
         let entries = ottla_config::properties::read(&bytes).map_err(|error| error.to_string())?;
@@ -29,7 +29,7 @@ impl ControllerFile {
         Self::of(&|key| last(key).map(|entry| entry.value.clone()))
     }
 
-    /// Like [`Self::read`], with settings that have been read already.
+    /// Like [`Self::read`], but from settings that are already loaded.
     pub fn of(setting: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let id = node_id(setting)?;
         let directory = metadata_directory(setting)?;

@@ -1,10 +1,10 @@
-//! What the commands of `ottla` and Kafka's tools share, so that it is there once: files that both read, requests that
-//! both send in the same order, and how a long-running command waits and ends.
+//! Code shared by the `ottla` commands and the Kafka-compatible tools: file readers, common request sequences, and the
+//! wait and signal handling of long-running commands.
 //!
-//! Not here: command lines, tables and error texts. They differ, since scripts depend on them.
+//! Argument parsing, tables and error messages are not shared: they differ between the two, and scripts depend on them.
 
 #![doc = include_str!("../README.md")]
-#![allow(clippy::print_stderr, reason = "what a command waits for is reported on stderr")]
+#![allow(clippy::print_stderr, reason = "waits are reported on stderr")]
 
 mod controller_file;
 mod lookup;

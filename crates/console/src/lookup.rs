@@ -1,4 +1,4 @@
-//! Resolves references in values of a configuration to environment variables and other files.
+//! Resolves references to environment variables and files in config values.
 
 use ottla_config::Lookup;
 use ottla_config::properties::decode;
@@ -17,7 +17,7 @@ impl Lookup for SystemLookup {
     }
 }
 
-/// Whether `KAFKA_OPTS` asks for revocation checks, for HTTPS connections that have no client settings.
+/// Whether `KAFKA_OPTS` enables revocation checks. Used for HTTPS connections that have no client config.
 pub fn checks_revocation() -> bool {
     ottla_config::RevocationConfig::is_set_for_java(&SystemLookup)
 }

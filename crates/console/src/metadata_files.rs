@@ -1,4 +1,4 @@
-//! The image of a cluster from the files of its metadata log, read without a node.
+//! Builds the cluster image from metadata log files, without a running node.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -9,21 +9,21 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::segment_file::walk_batches;
 
-/// What the files hold.
+/// The metadata loaded from the files.
 #[derive(Debug, Default)]
 pub struct MetadataFiles {
     /// The image.
     pub image: ClusterImage,
-    /// Time of the last batch that was read.
+    /// Timestamp of the last batch read.
     pub written: Timestamp,
 }
 
-/// A file that cannot be used.
+/// A file that is unreadable or corrupt.
 #[derive(Debug)]
 pub struct UnusableFile {
     /// The file.
     pub path: PathBuf,
-    /// Why; of the kind `InvalidData` if it is the content.
+    /// The cause; its kind is `InvalidData` if the content is at fault.
     pub error: io::Error,
 }
 
@@ -34,10 +34,11 @@ impl fmt::Display for UnusableFile {
 }
 
 impl MetadataFiles {
-    /// Reads the records below `limit` of one file, of `__cluster_metadata-0`, or of the log directory that has it.
+    /// Reads the records below `limit` from a single file, from `__cluster_metadata-0`, or from the log directory that
+    /// contains it.
     ///
     /// # Errors
-    /// A file cannot be read or is damaged, or records are missing.
+    /// Fails if a file is unreadable or corrupt, or if records are missing.
     pub fn read(path: &Path, limit: Option<Offset>) -> Result<Self, UnusableFile> {
         let at = |path: &Path| {
             let path = path.to_owned();
@@ -80,7 +81,8 @@ impl MetadataFiles {
         damage.map_or(Ok(()), |why| Err(invalid(why)))
     }
 
-    /// Applies the batches of a file from the image's end on. On a running node the last batch may be incomplete.
+    /// Applies a file's batches, starting at the image's end offset. On a running node, the last batch may be
+    /// incomplete.
     fn replay(&mut self, path: &Path, limit: Offset) -> io::Result<()> {
         let apply = |batch: &Batch, valid: bool| {
             let (header, end) = (batch.header(), self.image.end());
@@ -90,7 +92,7 @@ impl MetadataFiles {
             }
             self.written = header.max_timestamp;
             if !valid {
-                Err(invalid(format!("the batch at offset {base} is damaged")))
+                Err(invalid(format!("the batch at offset {base} is corrupt")))
             } else if end < base {
                 Err(invalid(format!("the records between {end} and {base} are missing")))
             } else if header.attributes.is_control() {
@@ -104,13 +106,13 @@ impl MetadataFiles {
     }
 }
 
-/// End offset and epoch in the name of a snapshot.
+/// Parses the end offset and epoch from a snapshot's file name.
 fn snapshot_id(path: &Path) -> Option<(Offset, LeaderEpoch)> {
     let (end, epoch) = path.file_name()?.to_str()?.strip_suffix(".checkpoint")?.split_once('-')?;
     Some((Offset(end.parse().ok()?), LeaderEpoch(epoch.parse().ok()?)))
 }
 
-/// [`walk_batches`] up to the first error.
+/// Like [`walk_batches`], but stops calling `each` after its first error.
 fn walk(
     path: &Path,
     mut each: impl FnMut(&Batch, bool) -> io::Result<()>,

@@ -1,8 +1,8 @@
-//! Files of offsets: `topic,partition,offset`, in files for several groups with the group first. Reads the output of
-//! `kafka-consumer-groups --export`, also after editors and spreadsheets have changed its format.
+//! Parses offset files: `topic,partition,offset`, with a leading group column if the file covers several groups.
+//! Accepts the output of `kafka-consumer-groups --export`, even after an editor or spreadsheet has reformatted it.
 //!
-//! The separator is the character before the last number, since that cannot be part of a name. A header defines the
-//! order of columns, so the tables that tools print can be read too. Ambiguous lines are errors with a line number.
+//! The separator is the first candidate that splits the line into a valid row. A header line defines the column order,
+//! so tables printed by tools can be read too. Ambiguous lines are reported as errors with a line number.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use ottla_types::{Offset, PartitionIndex};
 
 use crate::text_file::LineError;
 
-/// The offset that a file gives to one partition.
+/// One partition's offset in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
-    /// Line number, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// The group, if the file names groups.
+    /// The group, if the file has a group column.
     pub group: Option<String>,
     /// The topic.
     pub topic: String,
@@ -25,13 +25,13 @@ pub(crate) struct Row {
     pub offset: Offset,
 }
 
-/// Offsets by partition, with their lines.
+/// Offsets by partition, each with its line number.
 pub type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 
-/// Reads a file.
+/// Parses a file's text.
 ///
 /// # Errors
-/// The first invalid line, or a file without offsets.
+/// Fails at the first invalid line, or if the file contains no offsets.
 pub(crate) fn rows(text: &str) -> Result<Vec<Row>, LineError> {
     let lines: Vec<(usize, &str)> =
         (1..).zip(text.lines()).filter(|(_, line)| !is_empty(line)).collect();
@@ -49,14 +49,14 @@ pub(crate) fn rows(text: &str) -> Result<Vec<Row>, LineError> {
             None => bare(number, line),
         };
         let wrong = match read {
-            // A comment: no topic name begins like this.
+            // A comment line: topic names cannot start with `#`.
             Ok(Some(row)) if row.topic.starts_with('#') => continue,
             Ok(row) => {
                 if let Some(other) = row.iter().find(|row| {
                     rows.first().is_some_and(|first| first.group.is_some() != row.group.is_some())
                 }) {
                     let (some, rest) = if other.group.is_some() { (4, 3) } else { (3, 4) };
-                    let why = format!("{some} columns, but {rest} in the lines before");
+                    let why = format!("found {some} columns, but previous lines have {rest}");
                     return Err(LineError::new(number, why));
                 }
                 rows.extend(row);
@@ -64,7 +64,7 @@ pub(crate) fn rows(text: &str) -> Result<Vec<Row>, LineError> {
             }
             Err(wrong) => wrong,
         };
-        // A title above the header, which is a single cell.
+        // Skip a single-cell title line above the header.
         let is_title = number < first_head
             && [',', ';', '\t'].iter().all(|sign| cells(line, *sign).is_ok_and(|it| it.len() == 1));
         if !is_title && !line.trim_start().starts_with('#') {
@@ -77,17 +77,17 @@ pub(crate) fn rows(text: &str) -> Result<Vec<Row>, LineError> {
     Ok(rows)
 }
 
-/// Whether a line is empty. Spreadsheets write empty rows as separators, and may begin the file with `sep=`.
+/// Whether a line has no content. Spreadsheets write empty rows as bare separators, and may begin the file with `sep=`.
 fn is_empty(line: &str) -> bool {
     let named = line.trim().strip_prefix("sep=").is_some_and(|sign| sign.chars().count() < 2);
     named || line.chars().all(|letter| letter.is_whitespace() || ",;\"".contains(letter))
 }
 
-/// The offsets of each group; rows without a group are for `only`. If a partition is repeated, the last offset applies,
-/// and a warning is returned beside the offsets.
+/// Collects the offsets by group; rows without a group belong to `only`. If a partition is repeated with a different
+/// offset, the last one wins and a warning is returned.
 ///
 /// # Errors
-/// A row without a group, if `only` is not given.
+/// Fails if a row has no group and `only` is `None`.
 pub(crate) fn by_group(
     rows: Vec<Row>,
     only: Option<&str>,
@@ -110,10 +110,10 @@ pub(crate) fn by_group(
     Ok((groups, twice))
 }
 
-/// Possible separators, in the order in which they are tried; a blank stands for any number of blanks.
+/// Candidate separators, in the order tried; a space matches any run of whitespace.
 const SEPARATORS: [char; 5] = [',', ';', '\t', ':', ' '];
 
-/// Parses a row of a file without a header. `None` is a row without an offset.
+/// Parses a row of a file that has no header.
 fn bare(number: usize, line: &str) -> Result<Option<Row>, LineError> {
     let mut nearest = None;
     for separator in SEPARATORS {
@@ -130,7 +130,7 @@ fn bare(number: usize, line: &str) -> Result<Option<Row>, LineError> {
     }
     Err(nearest.unwrap_or_else(|| {
         let shown: String = line.trim().chars().take(SHOWN_MAX).collect();
-        LineError::new(number, format!("{shown:?} is not topic,partition,offset"))
+        LineError::new(number, format!("expected topic,partition,offset but found {shown:?}"))
     }))
 }
 
@@ -145,7 +145,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// The positions by a header line; `None` if the line is not a header.
+    /// Parses a header line; `None` if the line is not a header.
     fn named(line: &str) -> Option<Self> {
         SEPARATORS.into_iter().find_map(|separator| {
             let names: Vec<String> = cells(line, separator)
@@ -168,7 +168,7 @@ impl Columns {
 
     fn row(&self, number: usize, line: &str) -> Result<Option<Row>, LineError> {
         let cells = cells(line, self.separator).map_err(|why| LineError::new(number, why))?;
-        // Tables have a dash if a group has no offset.
+        // Tables show a dash where a group has no offset.
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
         }
@@ -178,7 +178,7 @@ impl Columns {
     fn read(&self, line: usize, cells: &[String]) -> Result<Row, LineError> {
         let cell = |at: usize, what: &str| {
             let cell = cells.get(at).map(String::as_str).filter(|cell| !cell.is_empty());
-            cell.ok_or_else(|| LineError::new(line, format!("no {what}")))
+            cell.ok_or_else(|| LineError::new(line, format!("missing {what}")))
         };
         let number = |at: usize, what: &str, max: i64| {
             let text = cell(at, what)?;
@@ -208,14 +208,15 @@ impl Columns {
     }
 }
 
-/// Names of the offset column: in files, in the output of `--reset-offsets` and `--describe`, and of `ottla group`.
+/// Header names of the offset column, as used in files and in the output of `--reset-offsets`, `--describe` and
+/// `ottla group`.
 const OFFSETS: [&str; 6] =
     ["offset", "new-offset", "current-offset", "committed-offset", "committed", "to"];
 
-/// Maximum length of an invalid line in an error.
+/// Maximum number of characters of an invalid line quoted in an error.
 const SHOWN_MAX: usize = 80;
 
-/// The trimmed cells of a line, without empty ones at the end.
+/// Splits a line into trimmed cells, dropping trailing empty ones.
 fn cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
     if separator == ' ' {
         return Ok(line.split_whitespace().map(str::to_owned).collect());
@@ -243,7 +244,7 @@ fn cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
     while 1 < found.len() && found.last().is_some_and(String::is_empty) {
         found.pop();
     }
-    // A spreadsheet that did not split the line into cells quotes it as a whole.
+    // A spreadsheet that did not split the line into cells quotes the entire line.
     match &found[..] {
         [whole] if line.contains('"') && whole.contains(separator) => cells(whole, separator),
         _ => Ok(found),
@@ -254,12 +255,12 @@ fn split(text: &str, separator: char) -> (&str, Option<&str>) {
     text.split_once(separator).map_or((text, None), |(cell, rest)| (cell, Some(rest)))
 }
 
-/// The text up to the closing quote, with doubled quotes replaced by single ones, and the rest of the line.
+/// Returns the text up to the closing quote, with doubled quotes unescaped, and the rest of the line.
 fn unquoted(text: &str) -> Result<(String, &str), &'static str> {
     let mut cell = String::new();
     let mut rest = text;
     loop {
-        let (part, behind) = rest.split_once('"').ok_or("a quote is not closed")?;
+        let (part, behind) = rest.split_once('"').ok_or("unterminated quote")?;
         cell.push_str(part);
         match behind.strip_prefix('"') {
             Some(more) => {
@@ -337,7 +338,7 @@ mod tests {
         for (text, expected) in [
             ("", "line 1: the file has no offsets"),
             ("\n  \n", "line 1: the file has no offsets"),
-            ("t,0,1\n\nt,0", "line 3: \"t,0\" is not topic,partition,offset"),
+            ("t,0,1\n\nt,0", "line 3: expected topic,partition,offset but found \"t,0\""),
             ("t,0,1\nt,x,1", "line 2: the partition \"x\" is not a non-negative number"),
             ("t,0,-1", "line 1: the offset \"-1\" is not a non-negative number"),
             ("t;0;1.234", "line 1: the offset \"1.234\" is not a non-negative number"),
@@ -345,9 +346,9 @@ mod tests {
                 "t,0,1.2E+12",
                 "line 1: the offset \"1.2E+12\" is not a non-negative number; a spreadsheet has rounded it",
             ),
-            ("t,0,1\n\"t,1,1", "line 2: a quote is not closed"),
-            ("topic,partition,offset\nt,0,", "line 2: no offset"),
-            ("t,0,1\nt,1,2,3", "line 2: 4 columns, but 3 in the lines before"),
+            ("t,0,1\n\"t,1,1", "line 2: unterminated quote"),
+            ("topic,partition,offset\nt,0,", "line 2: missing offset"),
+            ("t,0,1\nt,1,2,3", "line 2: found 4 columns, but previous lines have 3"),
         ] {
             assert_eq!(shown(text), expected, "{text}");
         }

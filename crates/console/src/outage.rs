@@ -4,25 +4,25 @@ use std::time::{Duration, Instant};
 
 use ottla_client::ClientError;
 
-/// An outage: since when no broker can be reached, and how long to retry.
+/// Tracks when an outage began and how long to keep retrying.
 #[derive(Debug, Default)]
 pub struct Outage {
     since: Option<Instant>,
     last: Duration,
-    /// How long to retry; `None` is without limit, so that the consumer continues after a restart of the brokers.
+    /// How long to keep retrying; `None` retries forever, so that the consumer survives broker restarts.
     patience: Option<Duration>,
 }
 
 impl Outage {
-    /// Creates the tracker, without an outage so far.
+    /// Creates a tracker with no outage in progress.
     pub fn new(patience: Option<Duration>) -> Self {
         Self { patience, ..Self::default() }
     }
 
-    /// Waits before the next attempt, after `error`; the beginning of an outage is passed to `warn`.
+    /// Backs off before the next attempt. The first error of an outage is passed to `warn`.
     ///
     /// # Errors
-    /// The error itself, when the outage has exceeded the limit.
+    /// Returns `error` once the outage has exceeded the timeout.
     pub async fn wait(
         &mut self,
         error: ClientError,
@@ -36,7 +36,7 @@ impl Outage {
         Ok(())
     }
 
-    /// The pause before the next attempt, longer each time; `None` when the outage has exceeded the limit.
+    /// The next exponential backoff, or `None` if the outage has exceeded the timeout.
     fn pause(&mut self, now: Instant) -> Option<Duration> {
         let since = *self.since.get_or_insert(now);
         self.last = (self.last * 2).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -44,19 +44,19 @@ impl Outage {
         self.patience.is_none_or(|patience| lasted < patience).then_some(self.last)
     }
 
-    /// Whether the time since then exceeds the limit.
+    /// Whether the timeout has elapsed since `since`.
     pub fn is_over(&self, since: Instant) -> bool {
         self.patience.is_some_and(|patience| patience <= since.elapsed())
     }
 
-    /// Marks the outage as over; returns whether there was one.
+    /// Resets the tracker, and returns whether an outage was in progress.
     pub fn ended(&mut self) -> bool {
         self.last = Duration::ZERO;
         self.since.take().is_some()
     }
 }
 
-/// Pauses between attempts to reach a broker (like `reconnect.backoff.ms` and its maximum).
+/// Bounds of the backoff between connection attempts, like `reconnect.backoff.ms` and `reconnect.backoff.max.ms`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 

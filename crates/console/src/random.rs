@@ -1,13 +1,13 @@
-//! Random ids of clusters and directories.
+//! Random cluster and directory IDs.
 
 use std::io::Read;
 
 use ottla_types::Uuid;
 
-/// A random id; not a reserved one, nor one whose text begins with a dash.
+/// A random ID that is not reserved and whose string form does not start with a dash.
 ///
 /// # Errors
-/// When the system's source of random numbers cannot be read.
+/// Fails if `/dev/urandom` cannot be read.
 pub fn random_uuid() -> std::io::Result<Uuid> {
     let mut source = std::fs::File::open("/dev/urandom")?;
     loop {

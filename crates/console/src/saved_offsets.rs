@@ -1,6 +1,6 @@
-//! Reads saved offsets of groups from a file, and checks them against the existing topics.
+//! Loads saved group offsets from a file, and validates them against the existing topics.
 //!
-//! The whole file is checked before any offset is set, since it may be for hundreds of topics and several groups.
+//! The entire file is validated before any offset is set, since it may cover hundreds of topics and several groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +13,19 @@ use crate::unknown_topic;
 /// The offsets for each group in a file.
 pub type Plans = BTreeMap<String, Offsets>;
 
-/// Why the offsets of a file cannot be set.
+/// Why a file's offsets cannot be applied.
 #[derive(Debug)]
 pub enum Unusable {
-    /// It cannot be read; the text follows the file's name in a message.
+    /// The file is unreadable. The string is a message suffix to append to the file name.
     Unreadable(String),
-    /// It has invalid lines; each error has the file and the line.
+    /// The file has invalid lines; each message includes the file name and line number.
     Invalid(Vec<String>),
-    /// The request for the cluster's topics failed.
+    /// The metadata request failed.
     Client(ClientError),
 }
 
-/// Reads the offsets of `groups` from a file, and warnings. The file must contain the groups that are `named`; a file
-/// without groups is for the only named one.
+/// Loads the offsets of `groups` from a file, along with any warnings. The file must contain every group in `named`; a
+/// file without a group column applies to the single named group.
 pub async fn load(
     client: &Client,
     path: &str,
@@ -41,8 +41,10 @@ pub async fn load(
     let read = rows(&text).and_then(|rows| by_group(rows, only));
     let (mut plans, twice) = read.map_err(|wrong| Unusable::Invalid(vec![at(&wrong)]))?;
     let missing = |group: &&&str| !plans.contains_key(**group);
-    let lost =
-        named.iter().filter(missing).map(|group| format!("{path} has no offsets of group {group}"));
+    let lost = named
+        .iter()
+        .filter(missing)
+        .map(|group| format!("{path} has no offsets for group {group}"));
     let lost: Vec<String> = lost.collect();
     if !lost.is_empty() {
         return Err(Unusable::Invalid(lost));
@@ -59,7 +61,8 @@ pub async fn load(
     Err(Unusable::Invalid(unknown(&plans, &known, &all).iter().map(|wrong| at(wrong)).collect()))
 }
 
-/// Errors for lines with missing topics or partitions, one per topic; `all` are the names of existing topics.
+/// Errors for lines that refer to unknown topics or partitions, without duplicates. `all` lists the existing topic
+/// names, for suggestions.
 fn unknown(plans: &Plans, known: &ClusterMetadata, all: &[&str]) -> Vec<LineError> {
     let mut wrong = BTreeMap::new();
     let mut said = BTreeSet::new();

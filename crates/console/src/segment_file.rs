@@ -1,4 +1,4 @@
-//! The files of a partition: batches of a segment, and entries of its indexes.
+//! Reads a partition's files: segment batches and index entries.
 
 use std::path::Path;
 
@@ -6,24 +6,24 @@ use bytes::Bytes;
 use ottla_record::Batch;
 use serde::Serialize;
 
-/// The contents of a file, by its name.
+/// The type of a partition file, determined by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// Batches: a segment, or a snapshot of the metadata log.
     Log,
     /// Positions by offset.
     Index,
-    /// Offsets by time.
+    /// Offsets by timestamp.
     TimeIndex,
     /// Aborted transactions.
     TxnIndex,
 }
 
 impl FileKind {
-    /// The kind of a file; `None` for other files.
+    /// The kind of the file at `path`, or `None` if the extension is not recognised.
     pub fn of(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()? {
-            // Snapshots of the metadata log are batches too.
+            // Metadata log snapshots also consist of batches.
             "log" | "checkpoint" => Some(Self::Log),
             "index" => Some(Self::Index),
             "timeindex" => Some(Self::TimeIndex),
@@ -33,39 +33,39 @@ impl FileKind {
     }
 }
 
-/// An entry of an index. Relative offsets count from the base offset of the segment.
+/// An index entry. A `relative_offset` is relative to the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum IndexEntry {
-    /// Where a batch begins.
+    /// The position of a batch.
     Offset {
         /// Last offset of the batch.
         relative_offset: i32,
-        /// Bytes from the beginning of the segment.
+        /// Byte position in the segment.
         position: i32,
     },
     /// The largest timestamp up to an offset.
     Time {
         /// The timestamp.
         timestamp_ms: i64,
-        /// Last offset of the batch that has it.
+        /// Last offset of the batch with that timestamp.
         relative_offset: i32,
     },
     /// An aborted transaction.
     Aborted {
-        /// Its producer.
+        /// The producer ID.
         producer_id: i64,
         /// Offset of its first record.
         first_offset: i64,
-        /// Offset of its marker.
+        /// Offset of its abort marker.
         last_offset: i64,
-        /// Last stable offset when it ended.
+        /// The last stable offset at the time of the abort.
         last_stable_offset: i64,
     },
 }
 
-/// Calls `each` with every batch of a file, its position, and whether its checksum is right. Returns a description
-/// of the first damage.
+/// Calls `each` with the position of every batch in a file, the batch, and whether its checksum is valid. Returns a
+/// description of the first corruption.
 pub fn walk_batches(data: Bytes, mut each: impl FnMut(u64, &Batch, bool)) -> Option<String> {
     let len = data.len();
     let mut walk = ottla_record::Batches::new(data);
@@ -90,13 +90,13 @@ pub fn walk_batches(data: Bytes, mut each: impl FnMut(u64, &Batch, bool)) -> Opt
     let rest = walk.rest();
     if damage.is_none() && rest.iter().any(|byte| *byte != 0) {
         let position = len - rest.len();
-        damage = Some(format!("at {position}: {} bytes that are not a whole batch", rest.len()));
+        damage = Some(format!("at {position}: incomplete batch of {} bytes", rest.len()));
     }
     damage
 }
 
-/// Entries of an index. Stops at zeros, which are preallocated space: no entry is for the first
-/// batch of a segment.
+/// Parses the entries of an index. All-zero entries are preallocated space and are skipped; a segment's first batch is
+/// never indexed.
 pub fn entries(data: &[u8], kind: FileKind) -> Vec<IndexEntry> {
     let offset = |entry: &[u8; 8]| {
         let (offset, position) = entry.split_at(4);

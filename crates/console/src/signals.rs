@@ -1,4 +1,4 @@
-//! The signals that end a command: SIGINT and SIGTERM.
+//! The signals that terminate a command: SIGINT and SIGTERM.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -9,10 +9,10 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Installs the handlers: from then on the command decides when the process ends.
+    /// Installs the handlers; from then on, the command is responsible for exiting.
     ///
     /// # Errors
-    /// The handlers cannot be installed.
+    /// Fails if the handlers cannot be installed.
     pub fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -20,7 +20,7 @@ impl Signals {
         })
     }
 
-    /// Waits for a signal; returns the exit code of a program that is ended by it.
+    /// Waits for a signal, and returns the conventional exit code for it (128 + signal number).
     pub async fn next(&mut self) -> u8 {
         let kind = tokio::select! {
             _ = self.interrupt.recv() => SignalKind::interrupt(),

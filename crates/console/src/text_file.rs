@@ -1,22 +1,22 @@
-//! Reads text files that users and other programs wrote: with a byte-order mark, and with any kind of line ends.
+//! Reads text files written by users or other programs, handling byte order marks and any line endings.
 //!
-//! A file with the mark of UTF-16 is decoded. Without a mark, bytes that are not UTF-8 are an error with a line number,
-//! since guessing the encoding could change names. Not used for properties files, which have their own encoding, nor
-//! for records, whose bytes are not changed.
+//! UTF-16 files are decoded. Otherwise, invalid UTF-8 is an error with a line number, since guessing the encoding could
+//! change names. Not used for properties files, which have their own encoding, nor for records, whose bytes must be
+//! preserved.
 
 use std::fmt;
 
 /// An error in a text file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineError {
-    /// Line number, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
     /// The error message, without a full stop.
     pub why: String,
 }
 
 impl LineError {
-    /// An error in this line.
+    /// Creates an error for the given line.
     pub fn new(line: usize, why: impl Into<String>) -> Self {
         Self { line, why: why.into() }
     }
@@ -28,7 +28,7 @@ impl fmt::Display for LineError {
     }
 }
 
-/// Reads a file. The error text is for use after the file's name; it is empty if the file does not exist.
+/// Reads a text file. The error is a message suffix to append to the file name; it is empty if the file does not exist.
 pub fn read_text(path: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => String::new(),
@@ -37,16 +37,16 @@ pub fn read_text(path: &str) -> Result<String, String> {
     text_of(&bytes).map_err(|wrong| format!(", {wrong}"))
 }
 
-/// Decodes a file's bytes: removes the byte-order mark, and converts line ends to `\n`.
+/// Decodes a file's bytes, removing the byte order mark and normalising line endings to `\n`.
 ///
 /// # Errors
-/// When it is neither UTF-8 nor UTF-16.
+/// Fails if the bytes are neither UTF-8 nor UTF-16.
 pub fn text_of(bytes: &[u8]) -> Result<String, LineError> {
     let text = match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // UTF-16 without a mark: the first character is ASCII, so one of its two bytes is zero.
+        // UTF-16 without a byte order mark: the first character is ASCII, so one of its two bytes is zero.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes)?,
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes)?,
         _ => utf8(bytes)?,

@@ -1,5 +1,5 @@
-//! Replication throttles for moves (KIP-73): the throttled replicas of each topic, and the bytes per
-//! second that each broker may send and fetch for them.
+//! Replication throttles for reassignments (KIP-73): each topic's throttled replicas, and the rate at which each broker
+//! may send and fetch data for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +12,20 @@ const OF_TOPICS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 const OF_BROKERS: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-/// Config that limits moves between the directories of a broker.
+/// The config that throttles moves between a broker's log directories.
 const OF_DIRECTORIES: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Source and target brokers of a partition's move.
+/// The source and destination brokers of one partition's reassignment.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Ends {
     sources: BTreeSet<i32>,
     destinations: BTreeSet<i32>,
 }
 
-/// Source and target brokers of each partition that moves.
+/// The source and destination brokers of each partition being reassigned.
 pub type Moves = BTreeMap<TopicPartition, Ends>;
 
-/// Combines ongoing moves with new ones.
+/// Combines ongoing reassignments with proposed ones.
 pub fn moves(
     current: &[Reassignment],
     proposed: &[(TopicPartition, Vec<i32>)],
@@ -62,10 +62,10 @@ fn throttled(moves: &Moves, ends: fn(&Ends) -> &BTreeSet<i32>) -> BTreeMap<&str,
     topics.into_iter().map(|(topic, words)| (topic, join(words))).collect()
 }
 
-/// Limits these moves to `rate` bytes per second on each broker.
+/// Throttles these reassignments to `rate` bytes per second per broker.
 ///
 /// # Errors
-/// When the config of a topic or broker cannot be changed.
+/// Fails if a topic or broker config cannot be altered.
 pub async fn limit(admin: &Admin, moves: &Moves, rate: u64) -> Result<(), ClientError> {
     let leaders = throttled(moves, |moving| &moving.sources);
     let followers = throttled(moves, |moving| &moving.destinations);
@@ -84,10 +84,10 @@ pub async fn limit(admin: &Admin, moves: &Moves, rate: u64) -> Result<(), Client
     Ok(())
 }
 
-/// Limits moves between the directories of these brokers to `rate` bytes per second.
+/// Throttles moves between the log directories of these brokers to `rate` bytes per second.
 ///
 /// # Errors
-/// When a broker's config cannot be changed.
+/// Fails if a broker config cannot be altered.
 pub async fn limit_directories(
     admin: &Admin,
     brokers: impl IntoIterator<Item = i32>,
@@ -100,10 +100,10 @@ pub async fn limit_directories(
     Ok(())
 }
 
-/// Removes all limits of these brokers, including that of moves between directories.
+/// Removes all throttles from these brokers, including the log directory throttle.
 ///
 /// # Errors
-/// When a broker's config cannot be changed.
+/// Fails if a broker config cannot be altered.
 pub async fn clear_brokers(
     admin: &Admin,
     brokers: impl IntoIterator<Item = i32>,
@@ -115,10 +115,10 @@ pub async fn clear_brokers(
     Ok(())
 }
 
-/// Removes the throttled replicas of these topics.
+/// Clears the throttled replica lists of these topics.
 ///
 /// # Errors
-/// When a topic's config cannot be changed.
+/// Fails if a topic config cannot be altered.
 pub async fn clear_topics(
     admin: &Admin,
     topics: impl IntoIterator<Item = &str>,
@@ -133,7 +133,7 @@ pub async fn clear_topics(
 /// Whether this topic has throttled replicas.
 ///
 /// # Errors
-/// When the topic's configs cannot be read.
+/// Fails if the topic's configs cannot be described.
 pub async fn is_limited(admin: &Admin, topic: &str) -> Result<bool, ClientError> {
     let topic = ConfigResource::new(ResourceType::Topic, topic);
     let found = admin.describe_configs(&topic, Some(&OF_TOPICS), false).await?;

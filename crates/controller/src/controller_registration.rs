@@ -1,8 +1,8 @@
-//! Registers this node's controller part with the active controller (KIP-919).
+//! Registers this controller with the active controller (KIP-919).
 //!
-//! Clients of a controller listener learn from the registrations where controllers listen, and feature updates check
-//! which levels each controller supports. One task sends a registration whenever the metadata holds none of this
-//! process. The quorum does not depend on it: a controller votes whether it is registered or not.
+//! The registrations give clients of a controller listener the controller endpoints, and give feature updates the
+//! levels that each controller supports. One task sends a registration whenever the metadata contains none for this
+//! incarnation. The quorum does not depend on it: a controller votes whether or not it is registered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,24 +19,24 @@ use tokio::task::JoinHandle;
 
 use crate::lifecycle::Advertised;
 
-/// First pause after a registration failed; each further one is twice as long.
+/// Initial backoff after a failed registration; doubles with each failure.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// Longest such pause.
+/// Maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How long an accepted registration may take to become effective here before it is sent again.
+/// How long to wait for an accepted registration to appear in the local metadata before resending it.
 const EFFECTIVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// What the task is started with.
+/// Arguments for starting the registration task.
 pub struct Start {
     /// This node.
     pub node: Arc<NodeContext>,
     /// Sends the registration.
     pub forwarder: Forwarder,
-    /// Where this node's controller part listens.
+    /// This controller's listeners.
     pub listeners: Vec<Advertised>,
 }
 
-/// Starts the task; aborting it ends it.
+/// Spawns the registration task. Abort the handle to stop it.
 pub fn start(start: Start) -> JoinHandle<()> {
     let published = start.node.published.subscribe();
     tokio::spawn(Task { start, published }.run())
@@ -44,24 +44,24 @@ pub fn start(start: Start) -> JoinHandle<()> {
 
 struct Task {
     start: Start,
-    /// Offset up to which metadata is effective here.
+    /// Offset up to which metadata has been published on this node.
     published: watch::Receiver<Offset>,
 }
 
 impl Task {
     async fn run(mut self) {
         let mut pause = BACKOFF;
-        // Ends when the publisher does.
+        // Ends when the metadata publisher stops.
         while self.wait_for(|task| task.is_wanted()).await {
             match self.register().await {
                 Ok(()) => {
                     pause = BACKOFF;
                     let effective = self.wait_for(|task| !task.is_wanted());
-                    // After a timeout the registration is sent again.
+                    // On timeout the registration is resent.
                     let _ = tokio::time::timeout(EFFECTIVE_WITHIN, effective).await;
                 }
                 Err(error) => {
-                    tracing::info!(%error, "this controller could not be registered");
+                    tracing::info!(%error, "failed to register this controller");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(BACKOFF_MAX);
                 }
@@ -69,7 +69,7 @@ impl Task {
         }
     }
 
-    /// Waits for metadata of which `wanted` holds; false when there will be no more metadata.
+    /// Waits until `condition` holds, checking after each metadata update. Returns false if the publisher has stopped.
     async fn wait_for(&mut self, wanted: impl Fn(&Self) -> bool) -> bool {
         loop {
             self.published.borrow_and_update();
@@ -82,7 +82,7 @@ impl Task {
         }
     }
 
-    /// Whether the metadata supports controller registrations and lacks that of this process.
+    /// Whether the metadata version supports controller registration and this incarnation is not registered.
     fn is_wanted(&self) -> bool {
         let image = self.start.node.image.load();
         let supported = image.metadata_version().is_some_and(|v| v.controller_registration());
@@ -96,7 +96,7 @@ impl Task {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(()),
             other => {
-                // The node that refused may no longer be the active controller.
+                // The node that rejected the request may no longer be the active controller.
                 self.start.forwarder.forget().await;
                 Err(ForwardError::Refused(other.unwrap_or(ErrorCode::UnknownServerError)))
             }

@@ -1,7 +1,8 @@
-//! A BrokerHeartbeat request with the broker's logs of partitions that have no leader.
+//! A BrokerHeartbeat request that also reports the broker's replica logs for leaderless partitions.
 //!
-//! The logs are a tagged field of Ottla's own, which Kafka's controllers and older releases skip. It is not in the
-//! protocol's schema, so that a request without logs is Kafka's byte for byte. `docs/formats/quorum.md` has the layout.
+//! The logs are sent in an Ottla-specific tagged field, which Kafka controllers and older releases skip. The field is
+//! not in the protocol schema, so a request without logs is byte-for-byte identical to Kafka's. See
+//! `docs/formats/quorum.md` for the layout.
 
 use ottla_client::Request;
 use ottla_codec::{
@@ -13,23 +14,23 @@ use ottla_metadata::controller::{LogCondition, ReplicaLog};
 use ottla_protocol::{ApiKey, BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
-/// A heartbeat, and the logs that it reports.
+/// A heartbeat together with the replica logs it reports.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportingHeartbeat {
-    /// Kafka's request.
+    /// The standard Kafka request.
     pub heartbeat: BrokerHeartbeatRequest,
-    /// The logs.
+    /// The broker's replica logs for leaderless partitions.
     pub logs: Vec<ReplicaLog>,
 }
 
-/// Far above Kafka's tags. Another layout takes another tag.
+/// Far above the tags that Kafka uses. A new layout requires a new tag.
 const LOGS_TAG: u32 = 20_000;
-/// Position of the number of tagged fields in all versions: after an id, an epoch, an offset and two flags.
+/// Byte position of the tagged field count in all versions: after an id, an epoch, an offset and two flags.
 const TAGS_AT: usize = 4 + 8 + 8 + 1 + 1;
-/// Bytes of a log without epochs, and of an epoch.
+/// Encoded sizes of a log without epochs and of one epoch entry.
 const LOG_LEN: usize = 16 + 4 + 4 + 16 + 1 + 8 + 1;
 const EPOCH_LEN: usize = 4 + 8;
-/// By their codes.
+/// Indexed by wire code.
 const CONDITIONS: [LogCondition; 3] =
     [LogCondition::Intact, LogCondition::Uncertain, LogCondition::Incomplete];
 
@@ -56,7 +57,7 @@ impl Message for ReportingHeartbeat {
             return self.heartbeat.encode(version, sink);
         }
         let mut kafkas = encode_to_bytes(&self.heartbeat, version)?.to_vec();
-        // Kafka has two tagged fields, so their number is a single byte.
+        // Kafka defines only two tagged fields, so the count fits in one byte.
         *kafkas.get_mut(TAGS_AT).expect("the request has tagged fields") += 1;
         sink.put(&kafkas);
         let mut size = Counter::default();

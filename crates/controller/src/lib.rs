@@ -1,7 +1,7 @@
-//! The thread of the metadata quorum, and a node's membership in its cluster.
+//! The metadata quorum thread and a node's cluster membership.
 //!
-//! [`quorum`] drives the quorum and the controller, [`publisher`] hands committed metadata to the node, [`lifecycle`]
-//! keeps a broker registered.
+//! [`quorum`] drives the quorum and the controller, [`publisher`] publishes committed metadata to the node, and
+//! [`lifecycle`] keeps a broker registered.
 
 #![doc = include_str!("../README.md")]
 

@@ -1,7 +1,7 @@
-//! Keeps the broker in its cluster: registration, heartbeats, unfencing and controlled shutdown.
+//! The broker lifecycle: registration, heartbeats, unfencing and controlled shutdown.
 //!
-//! One task registers the broker, reports how far it has applied the metadata, asks to be unfenced once it has caught
-//! up with its own registration, and asks for permission before a shutdown. The order of a start is Kafka's
+//! One task registers the broker, reports its applied metadata offset, asks to be unfenced once it has caught up to its
+//! own registration, and requests controlled shutdown. The startup sequence follows Kafka's
 //! (kafka.server.BrokerLifecycleManager).
 
 use std::collections::BTreeMap;
@@ -27,19 +27,19 @@ use tokio::task::JoinHandle;
 
 use crate::ReportingHeartbeat;
 
-/// The phase in words, for the log.
+/// The log message for entering `phase`.
 fn words(phase: Phase) -> &'static str {
     match phase {
-        Phase::Starting => "the broker catches up with the metadata",
-        Phase::Recovery => "the broker has caught up and waits to be unfenced",
-        Phase::Running => "the broker serves clients",
-        Phase::Expelled => "the broker is not registered any more",
+        Phase::Starting => "the broker is catching up with the cluster metadata",
+        Phase::Recovery => "the broker has caught up and is waiting to be unfenced",
+        Phase::Running => "the broker has been unfenced and is serving clients",
+        Phase::Expelled => "the broker is no longer registered",
         Phase::PendingShutdown => "controlled shutdown started",
-        Phase::Stopped => "the broker may stop",
+        Phase::Stopped => "the broker is ready to shut down",
     }
 }
 
-/// An address that this broker advertises, with the port it really has.
+/// An advertised listener, with its port resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertised {
     /// Name of the listener.
@@ -52,19 +52,19 @@ pub struct Advertised {
     pub protocol: SecurityProtocol,
 }
 
-/// What the task is started with.
+/// Arguments for starting the lifecycle task.
 pub struct Start {
-    /// What this broker stores.
+    /// This broker's replicas and log directories.
     pub replicas: Arc<ReplicaManager>,
-    /// Reaches the controller.
+    /// Sends requests to the active controller.
     pub forwarder: Forwarder,
-    /// Where clients reach this broker. A change amends the registration.
+    /// The advertised listeners. A change amends the registration.
     pub listeners: watch::Receiver<Vec<Advertised>>,
-    /// Epoch of the last run, if it stopped cleanly.
+    /// Broker epoch of the previous run, if it shut down cleanly.
     pub previous_epoch: Option<BrokerEpoch>,
 }
 
-/// Handle of the task.
+/// Handle to the lifecycle task.
 pub struct Lifecycle {
     node: Arc<NodeContext>,
     stop: watch::Sender<bool>,
@@ -89,8 +89,9 @@ impl Lifecycle {
         Self { node, stop, task: tokio::spawn(driver.run()) }
     }
 
-    /// Asks the controller for permission to stop, for at most `patience`, or until `alone` completes because no
-    /// controller is left to ask. Without a patience (`controlled.shutdown.enable=false`) it does not ask.
+    /// Requests controlled shutdown and waits for the controller's approval, until `patience` elapses or `alone`
+    /// completes because no controller remains. Skips the request if there is no timeout
+    /// (`controlled.shutdown.enable=false`).
     pub async fn shut_down(self, patience: Option<Duration>, alone: impl Future<Output = ()>) {
         if let Some(patience) = patience {
             self.stop.send_replace(true);
@@ -98,9 +99,9 @@ impl Lifecycle {
             let stopped = phase.wait_for(|phase| *phase == Phase::Stopped);
             tokio::select! {
                 _ = stopped => {}
-                () = alone => tracing::warn!("no controller is left to give permission to stop"),
+                () = alone => tracing::warn!("no controller remains to approve the controlled shutdown"),
                 () = tokio::time::sleep(patience) => {
-                    tracing::warn!("the controller gave no permission to stop in time");
+                    tracing::warn!("timed out waiting for the controller to approve the controlled shutdown");
                 }
             }
         }
@@ -112,9 +113,9 @@ struct Driver {
     start: Start,
     node: Arc<NodeContext>,
     stopping: watch::Receiver<bool>,
-    /// Offset up to which metadata is effective here.
+    /// Offset up to which metadata has been published on this node.
     published: watch::Receiver<Offset>,
-    /// Those of the registration.
+    /// The listeners in the current registration.
     listeners: Vec<Advertised>,
     /// Whether the listeners have been opened.
     was_running: bool,
@@ -126,12 +127,12 @@ enum Event {
     Assignments,
 }
 
-/// Failed log directories that the controller may not know of yet.
+/// Tracks log directory failures that have not been reported to the controller yet.
 #[derive(Debug, Default)]
 struct Failures {
-    /// Number of offline directories in the last heartbeat that was answered.
+    /// Number of offline directories in the last acknowledged heartbeat.
     told: usize,
-    /// When further failures were first seen.
+    /// When an unreported failure was first seen.
     since: Option<MonoTime>,
 }
 
@@ -140,15 +141,15 @@ impl Failures {
         *self = Self { told: offline, since: None };
     }
 
-    /// How long the controller has not known of a failure, if there is one.
+    /// How long a failure has gone unreported, or `None` if all are reported.
     fn untold_for(&mut self, offline: usize, now: MonoTime) -> Option<Duration> {
         (self.told < offline).then(|| now.since(*self.since.get_or_insert(now)))
     }
 }
 
-/// Pause after something failed.
+/// Initial retry backoff.
 const BACKOFF: Duration = Duration::from_millis(20);
-/// Longest such pause.
+/// Maximum retry backoff.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 impl Driver {
@@ -193,7 +194,7 @@ impl Driver {
                     self.stay_out(!std::mem::replace(&mut expelled, true)).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "no heartbeat");
+                    tracing::debug!(%error, "broker heartbeat failed");
                     self.check_directories(&mut failures);
                     tokio::time::sleep(BACKOFF_MAX).await;
                 }
@@ -201,8 +202,8 @@ impl Driver {
         }
     }
 
-    /// Registers again, which keeps the epoch, if log directories are missing or listeners have changed. Returns whether
-    /// the listeners were amended.
+    /// Re-registers, which keeps the broker epoch, if the registration lacks log directories or the listeners have
+    /// changed. Returns whether the listeners were amended.
     async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
         let listeners = self.start.listeners.borrow_and_update().clone();
         if !self.lacks_directories() && listeners == self.listeners {
@@ -216,34 +217,34 @@ impl Driver {
             }
             Err(error) => {
                 self.listeners = registered;
-                tracing::warn!(%error, "log directories or listeners were not registered, trying again");
+                tracing::warn!(%error, "failed to register log directories or listeners; retrying");
                 false
             }
         }
     }
 
-    /// Waits while this process is not registered: the operator has unregistered it, or another process has registered
-    /// with its id. As in Kafka it does not register again by itself, because that would undo what either of them did.
+    /// Waits while this process is not registered: either the operator unregistered it or another process registered
+    /// with its id. As in Kafka, it does not re-register automatically, because that would undo either action.
     async fn stay_out(&mut self, is_news: bool) {
         if is_news {
             self.node.registration.phase.send_replace(Phase::Expelled);
             tracing::error!(
-                "this broker was unregistered, or another one has registered with its node.id; it takes no part in the \
-                 cluster until it is started again"
+                "this broker was unregistered, or another broker registered with the same node.id; restart it \
+                 to rejoin the cluster"
             );
         }
         let interval = self.node.config.load().lifecycle.heartbeat_interval;
-        // After a timeout the controller is asked again.
+        // On timeout the next heartbeat is sent.
         let _ = tokio::time::timeout(interval, self.stopping.wait_for(|stopping| *stopping)).await;
     }
 
-    /// Whether the metadata records log directories of brokers: since metadata.version 3.7-IV2 (KIP-858).
+    /// Whether the metadata records broker log directories, as it does from metadata.version 3.7-IV2 (KIP-858).
     fn knows_directories(&self) -> bool {
         let image = self.node.image.load();
         image.metadata_version().is_some_and(MetadataVersion::directories)
     }
 
-    /// Whether this process registered before the metadata recorded log directories, and has to add its own now.
+    /// Whether this process registered before the metadata supported log directories and must now add them.
     fn lacks_directories(&self) -> bool {
         let node = &self.node;
         let image = node.image.load();
@@ -252,25 +253,25 @@ impl Driver {
         self.knows_directories() && own.is_some_and(|own| own.directories.is_empty())
     }
 
-    /// Stops the node if the controller cannot be told of a failed log directory in time: the metadata would still name
-    /// this broker as the leader of the partitions in it.
+    /// Stops the node if a log directory failure cannot be reported to the controller in time. Otherwise this broker
+    /// would remain the leader of the partitions in that directory.
     fn check_directories(&self, failures: &mut Failures) {
         let node = &self.node;
         let limit = node.config.load().lifecycle.directory_failure_timeout;
         let offline = self.start.replicas.directories.offline_directory_count();
         if failures.untold_for(offline, node.clock.now()).is_some_and(|time| limit < time) {
             node.fatal.send_replace(Some(format!(
-                "the controller could not be told of a failed log directory within {} ms \
+                "failed to report a log directory failure to the controller within {} ms \
                  (log.dir.failure.timeout.ms)",
                 limit.as_millis()
             )));
         }
     }
 
-    /// Waits for the next reason to act.
+    /// Waits for the next event.
     async fn select(&mut self, interval: Duration) -> Event {
         let catching_up = *self.node.registration.phase.borrow() < Phase::Running;
-        // Before that metadata version assignments stay queued.
+        // Assignments stay queued until the metadata version supports log directories.
         let assigns = self.knows_directories();
         tokio::select! {
             () = tokio::time::sleep(interval) => Event::Beat,
@@ -294,8 +295,8 @@ impl Driver {
     }
 
     fn note(&self, reply: &BrokerHeartbeatResponse, stopping: bool) {
-        // Partitions get their leaders together with the record that unfences a broker. Until that is applied here,
-        // this broker would refuse requests for partitions that it leads.
+        // Partition leaders are elected together with the record that unfences a broker. Until that record is applied
+        // locally, this broker would reject requests for partitions that it leads.
         let node = &self.node;
         let is_fenced = reply.is_fenced || !node.image.load().is_active(node.id());
         let phase = match (stopping, reply.is_caught_up, is_fenced) {
@@ -311,14 +312,14 @@ impl Driver {
         }
     }
 
-    /// Registers for the first time; stops the node if no controller accepts that in time.
+    /// Performs the initial registration; stops the node if no controller accepts it in time.
     async fn register_in_time(&self) -> Option<i64> {
         let node = &self.node;
         let limit = node.config.load().lifecycle.registration_timeout;
         let registered = tokio::time::timeout(limit, self.register()).await.ok();
         if registered.is_none() {
             node.fatal.send_replace(Some(format!(
-                "no controller took this broker's registration within {} ms \
+                "unable to register with the controller quorum within {} ms \
                  (initial.broker.registration.timeout.ms)",
                 limit.as_millis()
             )));
@@ -326,20 +327,20 @@ impl Driver {
         registered
     }
 
-    /// Tries until the controller takes the registration.
+    /// Retries until the controller accepts the registration.
     pub(crate) async fn register(&self) -> i64 {
         let (mut pause, mut told) = (BACKOFF, None);
         loop {
             match self.try_to_register().await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Refused(code)) if code != ErrorCode::NotController => {
-                    // Logs each reason once: the session of a process that was killed lasts for seconds.
+                    // Log each reason only once: the session of a killed process takes seconds to expire.
                     if told.replace(code) != Some(code) {
-                        tracing::warn!(%code, "the controller refuses the registration: {}", refusal(code));
+                        tracing::warn!(%code, "the controller rejected the broker registration: {}", refusal(code));
                     }
                     self.start.forwarder.forget().await;
                 }
-                Err(error) => tracing::debug!(%error, "not registered yet"),
+                Err(error) => tracing::debug!(%error, "broker registration failed; retrying"),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(BACKOFF_MAX);
@@ -358,7 +359,8 @@ impl Driver {
         }
     }
 
-    /// An amendment keeps the registered ones: the controller moves leaders only when a heartbeat reports one as failed.
+    /// An amendment keeps the registered directories, because the controller moves leadership only when a heartbeat
+    /// reports a directory as failed.
     fn directories_to_register(&self) -> Vec<DirectoryId> {
         let (node, image) = (&self.node, self.node.image.load());
         let own =
@@ -431,7 +433,7 @@ impl Driver {
         }
     }
 
-    /// Tells the controller which log directories hold the replicas.
+    /// Reports replica-to-directory assignments to the controller.
     async fn assign(&self, epoch: i64) {
         let node = &self.node;
         let assignments = self.start.replicas.directories.take_assignments();
@@ -450,17 +452,17 @@ impl Driver {
                 let (accepted, refused): (Vec<_>, Vec<_>) =
                     assignments.into_iter().partition(|one| code(one) == 0);
                 self.start.replicas.directories.assigned(&accepted);
-                // A replica that the controller does not know is deleted, or about to be: it is not reported again.
+                // A replica unknown to the controller is deleted or about to be, so its assignment is not retried.
                 refused.into_iter().filter(|one| may_succeed(code(one))).collect()
             }
             Ok(response) => {
                 let code = ErrorCode::from_code(response.error_code);
                 let code = code.unwrap_or(ErrorCode::UnknownServerError);
-                tracing::warn!(%code, "directories were not assigned, trying again");
+                tracing::warn!(%code, "failed to assign replicas to directories; retrying");
                 assignments
             }
             Err(error) => {
-                tracing::warn!(%error, "directories were not assigned, trying again");
+                tracing::warn!(%error, "failed to assign replicas to directories; retrying");
                 assignments
             }
         };
@@ -471,19 +473,20 @@ impl Driver {
     }
 }
 
-/// Why a registration was refused, in words for the log.
+/// Explains a rejected registration, for the log.
 fn refusal(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::DuplicateBrokerRegistration => {
-            "another process still counts as this broker; if it was killed, that ends after broker.session.timeout.ms, and \
-             if it lives, two brokers have the same node.id"
+            "another process is still registered with this broker id; if it was killed, its session expires \
+             after broker.session.timeout.ms; if it is running, two brokers have the same node.id"
         }
         ErrorCode::UnsupportedVersion => {
-            "this release lacks a feature level that the cluster has finalized; start the release that the other nodes run, \
-             which `ottla cluster upgrade status` shows"
+            "this release does not support a feature level that the cluster has finalized; run the same release \
+             as the other nodes (see `ottla cluster upgrade status`)"
         }
         ErrorCode::ClusterAuthorizationFailed => {
-            "this node's principal lacks ClusterAction: add it to super.users of the controllers, whose audit log names it"
+            "this node's principal lacks the ClusterAction permission; add it to super.users on the controllers \
+             (their audit log shows the principal)"
         }
         other => other.message(),
     }

@@ -1,7 +1,7 @@
-//! Sends messages to other controllers over one connection to each, opened when there is a message.
+//! Sends messages to other controllers over one lazily opened connection per peer.
 //!
-//! Sending never blocks and the queues are bounded, so a message may be lost; raft repeats what matters. These
-//! connections carry no answers: a peer sends its messages over its own connection.
+//! Sending never blocks and the queues are bounded, so messages may be dropped; Raft retransmits as needed. These
+//! connections carry no responses: a peer sends its messages over its own connection.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,33 +20,33 @@ use tokio::sync::mpsc;
 
 use crate::quorum::{Command, Latencies};
 
-/// The private API between controllers of Ottla; never advertised, and offered to controllers only.
+/// Key of Ottla's private controller-to-controller API. It is never advertised and is available only to controllers.
 pub const PEER_API: i16 = 20_000;
-/// Version of its request header: correlation id and client id, no tags.
+/// Request header version of this API: correlation id and client id, no tagged fields.
 pub const PEER_HEADER_VERSION: i16 = 1;
-/// Version of this API for messages of raft.
+/// API version that carries Raft messages.
 pub const MESSAGE: i16 = 0;
-/// Version of this API for the greeting of a controller that hears no leader.
+/// API version that carries the hello message of a controller that has no contact with a leader.
 pub const GREETING: i16 = 1;
-/// Most messages in the queue of a peer.
+/// Capacity of each peer's send queue, in messages.
 const QUEUED_MAX: usize = 256;
-/// Pause after a failed connection, and the longest one.
+/// Initial and maximum backoff after a failed connection attempt.
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// Attempts to reach a peer whose connection has ended.
+/// Number of times a peer is probed after its connection closes.
 const LOOKS: u32 = 5;
-/// How long a peer may take to accept a connection, or to acknowledge bytes, before it is connected to again. A shorter
-/// time would lose elections, a longer one would delay them.
+/// How long a peer may take to accept a connection or acknowledge sent bytes before this node reconnects. A shorter
+/// timeout would make elections fail; a longer one would delay them.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Sends to the other controllers.
+/// Sends messages to the other controllers.
 pub(crate) struct Peers {
     contact: Contact,
     runtime: tokio::runtime::Handle,
     queues: HashMap<NodeId, mpsc::Sender<Bytes>>,
 }
 
-/// What the task of each peer uses.
+/// Shared context of the per-peer tasks.
 #[derive(Clone)]
 struct Contact {
     node: Arc<NodeContext>,
@@ -71,7 +71,7 @@ impl Peers {
         }
     }
 
-    /// Sends a message, or drops it if the queue of the peer is full.
+    /// Queues a message, or drops it if the peer's queue is full.
     pub(crate) fn send(&mut self, to: NodeId, message: Bytes) {
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (queue, waiting) = mpsc::channel(QUEUED_MAX);
@@ -82,7 +82,7 @@ impl Peers {
         let _ = queue.try_send(message);
     }
 
-    /// Runs a task on the tokio runtime, beside the caller's thread.
+    /// Spawns a task on the tokio runtime, off the caller's thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
@@ -96,12 +96,12 @@ impl Contact {
             let message = match &connection {
                 None => waiting.recv().await,
                 Some(open) => tokio::select! {
-                    // Checked first, so that a waiting message does not hide the end of the connection.
+                    // Poll this branch first, so that a queued message does not mask a closed connection.
                     biased;
                     () = open.closed() => {
                         connection = self.look_after(to).await;
                         if connection.is_some() {
-                            // If the new connection ends unused too, the next attempt comes later.
+                            // Back off further in case the new connection also closes unused.
                             tokio::time::sleep(pause).await;
                             pause = (pause * 2).min(BACKOFF_MAX);
                         }
@@ -119,15 +119,15 @@ impl Contact {
                     };
                     match connect(&self.node, &address).await {
                         Ok(open) => {
-                            tracing::debug!(%to, %address, "connected to another controller");
+                            tracing::debug!(%to, %address, "connected to peer controller");
                             open
                         }
                         Err(error) => {
-                            tracing::debug!(%to, %error, "another controller cannot be reached");
+                            tracing::debug!(%to, %error, "failed to connect to peer controller");
                             self.controllers.forget_address(to);
                             tokio::time::sleep(pause).await;
                             pause = (pause * 2).min(BACKOFF_MAX);
-                            // Messages that were queued during the pause are out of date.
+                            // Messages queued during the backoff are stale.
                             while waiting.try_recv().is_ok() {}
                             continue;
                         }
@@ -142,19 +142,20 @@ impl Contact {
                     self.latencies.channel.sent(bytes);
                 }
                 Err(error) => {
-                    tracing::debug!(%to, %error, "the connection to a controller ended");
+                    tracing::debug!(%to, %error, "lost the connection to peer controller");
                     connection = self.look_after(to).await;
                 }
             }
         }
     }
 
-    /// Checks on a peer whose connection has ended. If its address refuses connections, its process has ended too, and the
-    /// quorum need not wait until it has been silent for long enough.
+    /// Probes a peer whose connection has closed. If connections are refused, the peer process has exited and the
+    /// quorum need not wait for a timeout to detect that.
     ///
-    /// A process that is being killed may accept connections for a moment longer, and a proxy in front of it goes on
-    /// accepting them. So a peer that accepts connections only to close them counts as ended as well. On a busy machine
-    /// that moment is long: a connection that stays open is returned, to be watched like the last one.
+    /// A process that is being killed may accept connections a moment longer, and a proxy in front of it keeps
+    /// accepting them. So a peer that accepts connections and immediately closes them is also considered down. On a
+    /// busy machine that moment can be long, so a connection that stays open is returned and watched like the previous
+    /// one.
     async fn look_after(&self, peer: NodeId) -> Option<Outbound> {
         for _ in 0..LOOKS {
             let address = self.controllers.address_of_other(&self.node, peer);
@@ -166,7 +167,7 @@ impl Contact {
                 Err(ClientError::Connect(ConnectError::Refused { source, .. })) => {
                     match source.kind() {
                         io::ErrorKind::ConnectionRefused => break,
-                        // The peer ended while the connection was being made.
+                        // The peer exited while the connection was being established.
                         io::ErrorKind::ConnectionReset => {}
                         _ => return None,
                     }
@@ -193,7 +194,7 @@ async fn connect(node: &NodeContext, address: &HostPort) -> Result<Outbound, Cli
     Ok(Connection::open(address.clone(), &options).await?.outbound().clone())
 }
 
-/// Why a greeting was not sent.
+/// Why a hello message could not be sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GreetError {
     #[error(transparent)]
@@ -202,8 +203,9 @@ pub(crate) enum GreetError {
     Send(#[from] CallError),
 }
 
-/// Greets a controller that was named as the leader. It does not answer here, but begins to send messages over its own
-/// connection. The returned connection must stay open until the greeting is sent.
+/// Sends a hello message to a controller that was reported as the leader. The leader does not respond on this
+/// connection; it starts sending messages over its own. Keep the returned connection open until the message has been
+/// sent.
 pub(crate) async fn greet(
     node: &NodeContext,
     address: &HostPort,

@@ -1,7 +1,7 @@
-//! Hands committed metadata to the node, which makes them effective.
+//! Publishes committed metadata to the node, which applies it.
 //!
-//! One thread, because opening logs takes time. Images that arrive while it works are skipped: it always applies the
-//! difference between the last image that it made effective and the newest one.
+//! Runs on a dedicated thread because opening logs is slow. Intermediate images that arrive while the thread is busy
+//! are skipped: it always applies the delta between the last applied image and the newest one.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 #[derive(Debug, Default)]
 struct Slot {
     newest: Option<SharedImage>,
-    /// Whether `newest` is to be applied.
+    /// Whether `newest` still needs to be applied.
     due: bool,
     closed: bool,
 }
@@ -23,28 +23,28 @@ struct Inner {
     work: Condvar,
 }
 
-/// Takes images from the quorum's thread. Cheap to clone.
+/// Receives images from the quorum thread. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Publisher(Arc<Inner>);
 
 impl Publisher {
-    /// Takes an image; it replaces an older one that the thread has not taken yet.
+    /// Submits an image, replacing any older one that the thread has not picked up yet.
     pub fn publish(&self, image: SharedImage) {
         self.0.slot.lock().newest = Some(image);
         self.repeat();
     }
 
-    /// Has the thread apply the newest image, even if it has done so before.
+    /// Makes the thread apply the newest image, even if it was already applied.
     pub fn repeat(&self) {
         self.0.slot.lock().due = true;
         self.0.work.notify_one();
     }
 
-    /// Starts the thread. `apply` gets the image that took effect last and the newest one, and returns whether this node
-    /// follows it.
+    /// Starts the thread. `apply` receives the last applied image and the newest one, and returns whether this node
+    /// applied it.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(
         &self,
         node: Arc<NodeContext>,
@@ -58,7 +58,7 @@ impl Publisher {
     }
 }
 
-/// The running thread.
+/// Handle to the publisher thread.
 #[derive(Debug)]
 pub struct PublisherThread {
     inner: Arc<Inner>,
@@ -66,12 +66,12 @@ pub struct PublisherThread {
 }
 
 impl PublisherThread {
-    /// Ends the thread.
+    /// Stops and joins the thread.
     pub fn stop(self) {
         self.inner.slot.lock().closed = true;
         self.inner.work.notify_one();
         if self.thread.join().is_err() {
-            tracing::error!("the publisher's thread panicked");
+            tracing::error!("the metadata publisher thread panicked");
         }
     }
 }

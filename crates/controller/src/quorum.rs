@@ -1,11 +1,11 @@
-//! Drives the metadata quorum and, on controllers, the controller on top of it.
+//! Drives the metadata quorum and, on controller nodes, the controller on top of it.
 //!
-//! One thread: it collects events, changes the two cores in plain synchronous code, and executes their outputs in
-//! order. Requests that arrive together share one batch, one write and one sync. Committed batches are appended to
-//! `__cluster_metadata-0` and handed to the [publisher](super::publisher).
+//! A single thread collects events, updates the two state machines synchronously, and executes their outputs in order.
+//! Requests that arrive together share one batch, one write and one fsync. Committed batches are appended to
+//! `__cluster_metadata-0` and passed to the [publisher](super::publisher).
 //!
-//! A broken invariant or a failed write ends the process: memory and disk may disagree then, and a restart reads the
-//! disk. A full disk is no such failure: see [`MetadataSpace`].
+//! A broken invariant or a failed write terminates the process: memory and disk may then disagree, and a restart
+//! reloads from disk. A full disk is not fatal; see [`MetadataSpace`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -50,33 +50,33 @@ pub use observer::{ObserverStart, observe};
 use voters::VoterChanges;
 pub use voters::VoterRequest;
 
-/// What the thread is started with.
+/// Arguments for starting the quorum thread.
 pub struct Start {
     /// The quorum, opened from `disk`.
     pub quorum: Quorum,
     /// The controller, on nodes with that role.
     pub controller: Option<Controller>,
-    /// Files of the quorum.
+    /// The quorum's files.
     pub disk: MetadataDisk,
-    /// The first metadata of a new cluster.
+    /// Bootstrap metadata for a new cluster.
     pub bootstrap: Option<Bootstrap>,
-    /// This node. Any other incarnation that is registered under its id is dead.
+    /// This node. Any other incarnation registered under its id is dead.
     pub node: Arc<NodeContext>,
-    /// Where the state of the quorum is published.
+    /// Receives updates of the quorum state.
     pub controllers: Arc<Controllers>,
-    /// Where committed metadata goes.
+    /// Receives committed metadata.
     pub publisher: Publisher,
 }
 
-/// The running thread.
+/// Handle to the quorum thread.
 pub struct QuorumThread(std::thread::JoinHandle<bool>);
 
 impl QuorumThread {
-    /// Waits for the thread's end; returns whether it has closed the metadata log.
+    /// Waits for the thread to exit; returns whether it closed the metadata log cleanly.
     pub fn join(self) -> bool {
         self.0
             .join()
-            .inspect_err(|_| tracing::error!("the quorum's thread panicked"))
+            .inspect_err(|_| tracing::error!("the quorum thread panicked"))
             .unwrap_or(false)
     }
 }
@@ -84,7 +84,7 @@ impl QuorumThread {
 /// Starts the thread.
 ///
 /// # Errors
-/// The system cannot start a thread.
+/// Fails if the thread cannot be spawned.
 pub fn start(start: Start) -> std::io::Result<(QuorumHandle, ControllerHandle, QuorumThread)> {
     let (commands, inbox) = channel();
     let status =
@@ -135,17 +135,17 @@ struct Driver {
     node: Arc<NodeContext>,
     controllers: Arc<Controllers>,
     peers: Peers,
-    /// Returns the results of tasks to this thread.
+    /// Lets spawned tasks send their results back to this thread.
     own_commands: Sender<Command>,
     changes: VoterChanges,
     publisher: Publisher,
     clock: Clock,
     waiting: HashMap<Token, oneshot::Sender<Response>>,
     status: Arc<ArcSwap<Status>>,
-    /// Epoch in which the controller has to be activated again after a refused proposal.
+    /// Epoch in which the controller must be reactivated after a rejected proposal.
     restarts: Option<LeaderEpoch>,
     stopwatch: Stopwatch,
-    /// Dropped when another node leads, which ends the wait of the caller.
+    /// Dropped once another node is the leader, which wakes the caller.
     handing_over: Option<oneshot::Sender<()>>,
     stopping: bool,
 }
@@ -168,7 +168,7 @@ impl Driver {
                 Event::Timeout => self.timeout(),
                 Event::Command(command) => {
                     self.apply(command);
-                    // Commands that arrived meanwhile share the batch, the write and the sync.
+                    // Commands that arrived in the meantime share one batch, write and fsync.
                     for command in inbox.try_iter().take(COMMANDS_AT_ONCE) {
                         self.apply(command);
                     }
@@ -213,13 +213,13 @@ impl Driver {
             && is_due(controller.poll_timeout())
         {
             controller.set_wall_time(now.wall);
-            // They would use up the reserved space within days.
+            // On a full disk, no-op records would use up the reserved space within days.
             controller.pause_idle_records(self.disk.space.reserve().is_full());
             controller.handle_timeout(now.mono);
         }
     }
 
-    /// Hands a request to the controller.
+    /// Passes a request to the controller.
     fn asked(&mut self, asked: ControllerRequest, Now { mono: now, wall }: Now) {
         let ControllerRequest { request, answer, at, mutations } = asked;
         let Some(controller) = &mut self.controller else {
@@ -236,7 +236,7 @@ impl Driver {
         self.stopwatch.decided(at, now, self.clock.now());
     }
 
-    /// Applies a command to the cores.
+    /// Applies a command to the quorum and controller state machines.
     fn apply(&mut self, command: Command) {
         let now = self.now();
         match command {
@@ -257,22 +257,22 @@ impl Driver {
             Command::ObserverFetched(key, end) => self.quorum.observer_fetched(now, key, end),
             Command::Peer(message) => {
                 if self.changes.is_under_way() {
-                    // A new voter that has caught up adds control records to the log: earlier decisions go first.
+                    // A new voter that catches up adds control records to the log, so propose earlier decisions first.
                     self.propose_decisions();
                 }
                 match self.quorum.handle(now, Input::Message(message)) {
                     Ok(()) => {}
                     Err(error) => match error.blame() {
-                        Blame::Client => tracing::debug!(%error, "a message was refused"),
+                        Blame::Client => tracing::debug!(%error, "rejected a quorum message"),
                         Blame::Operator | Blame::Disk | Blame::Bug => {
-                            tracing::warn!(%error, "a message of a controller was refused");
+                            tracing::warn!(%error, "rejected a quorum message from a controller");
                         }
                     },
                 }
                 self.skip_control_records();
             }
             Command::Ended(node) => {
-                tracing::info!(%node, "another controller has ended");
+                tracing::info!(%node, "peer controller is down");
                 self.quorum.peer_ended(now, node);
             }
             Command::SnapshotFetched(id, Some(control)) => {
@@ -293,22 +293,25 @@ impl Driver {
         }
     }
 
-    /// Handles the greeting of a controller that hears no leader: if this node leads, it sends it the log from now on.
+    /// Handles the hello message of a controller that has no contact with a leader. If this node is the leader, it
+    /// starts replicating the log to that controller.
     fn greeted(&mut self, greeting: Bytes) {
         let now = self.now();
         let guest = match self.quorum.greeted(now, greeting) {
             Ok(guest) => guest,
-            Err(error) => return tracing::warn!(%error, "the greeting of a controller was refused"),
+            Err(error) => {
+                return tracing::warn!(%error, "rejected a hello message from a controller");
+            }
         };
         let Some(guest) = guest else { return };
-        tracing::info!(guest = %guest.key, "a controller that heard no leader follows this one");
+        tracing::info!(guest = %guest.key, "a controller without a leader is now following this node");
         if let Some(endpoint) = guest.endpoints.first() {
             let address = HostPort::new(endpoint.host.clone(), endpoint.port);
             self.controllers.tell_address(guest.key.node, address);
         }
     }
 
-    /// Executes the outputs of both cores until there are none left.
+    /// Executes the outputs of both state machines until none remain.
     fn settle(&mut self) {
         loop {
             let mut idle = !self.propose_decisions();
@@ -331,7 +334,7 @@ impl Driver {
         self.controllers.set(leader, &status.voters);
     }
 
-    /// Executes what the controller has decided; returns whether there was anything.
+    /// Executes the controller's pending decisions; returns whether there were any.
     fn propose_decisions(&mut self) -> bool {
         let mut any = false;
         while let Some(decision) = self.controller.as_mut().and_then(Controller::poll_output) {
@@ -341,8 +344,8 @@ impl Driver {
         any
     }
 
-    /// Moves the controller's next offset past control records of the quorum. Its own decisions before them are
-    /// proposed by now.
+    /// Advances the controller's next offset past the quorum's control records. The controller's earlier decisions have
+    /// already been proposed.
     fn skip_control_records(&mut self) {
         let Some(controller) = &mut self.controller else { return };
         if let (Some(next), Some(own)) = (self.quorum.next_offset(), controller.next_offset())
@@ -384,17 +387,17 @@ impl Driver {
             }
             Err((blame, error)) => {
                 if blame == Blame::Bug {
-                    tracing::error!(error, "a proposal is invalid, the controller starts over");
+                    tracing::error!(error, "invalid proposal; restarting the controller");
                 } else {
-                    tracing::warn!(error, "a proposal was refused, the controller starts over");
+                    tracing::warn!(error, "proposal rejected; restarting the controller");
                 }
                 self.restart_controller();
             }
         }
     }
 
-    /// Discards the controller's uncommitted decisions. If this node still leads, the controller is activated again
-    /// once everything in the log is committed.
+    /// Discards the controller's uncommitted decisions. If this node is still the leader, the controller is reactivated
+    /// once the entire log is committed.
     fn restart_controller(&mut self) {
         if let Some(controller) = &mut self.controller {
             controller.resign();
@@ -421,7 +424,7 @@ impl Driver {
         let (node, incarnation) = (self.node.id(), self.node.identity.incarnation);
         let registered = self.disk.image.broker(node);
         let dead = registered.filter(|it| it.incarnation != incarnation).map(|it| it.id);
-        tracing::info!(%epoch, "this node is the active controller");
+        tracing::info!(%epoch, "becoming the active controller");
         controller.activate(
             self.clock.now(),
             Activation {
@@ -439,7 +442,7 @@ impl Driver {
     fn execute(&mut self, output: Output) {
         match output {
             Output::Persist(persist) => {
-                or_die("a write of the quorum", self.disk.persist(&persist));
+                or_die("persisting the quorum state", self.disk.persist(&persist));
                 self.acknowledge(Input::Persisted(persist.number));
             }
             Output::Append(committed) => self.append(&committed),
@@ -455,7 +458,7 @@ impl Driver {
             }
             Output::BecameLeader { epoch } => self.activate(epoch),
             Output::LostLeadership { epoch } => {
-                tracing::info!(%epoch, "this node no longer leads the metadata quorum");
+                tracing::info!(%epoch, "this node is no longer the metadata quorum leader");
                 self.restarts = None;
                 self.changes.forget();
                 if let Some(controller) = &mut self.controller {
@@ -470,13 +473,13 @@ impl Driver {
             Output::VoterChangeAppended => self.changes.appended(),
             Output::VoterChangeDone(outcome) => self.changes.done(outcome),
             Output::SyncLog(up_to) => {
-                or_die("a sync of the metadata log", self.disk.sync_log(self.clock.wall()));
+                or_die("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
                 self.acknowledge(Input::LogSynced(up_to));
             }
             Output::SnapshotNeeded => self.snapshot(),
             Output::FetchSnapshot { from, id } => self.fetch_snapshot(from, id),
             Output::InstallSnapshot(id) => {
-                or_die("the installation of a snapshot", self.disk.install(id));
+                or_die("installing a metadata snapshot", self.disk.install(id));
                 self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
             }
         }
@@ -490,9 +493,9 @@ impl Driver {
             let fetched =
                 fetch_snapshot::fetch(&node, &controllers, from.node, id, epoch, &directory).await;
             let control = fetched.inspect_err(|error| {
-                tracing::warn!(%id, %from, %error, "a metadata snapshot could not be fetched");
+                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
             });
-            // Fails only if the quorum's thread has ended.
+            // Fails only if the quorum thread has exited.
             let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
         });
     }
@@ -500,7 +503,7 @@ impl Driver {
     fn acknowledge(&mut self, input: Input) {
         let now = self.now();
         if let Err(error) = self.quorum.handle(now, input) {
-            tracing::error!(%error, "the quorum refused its own acknowledgement");
+            tracing::error!(%error, "the quorum rejected a local acknowledgement");
         }
     }
 
@@ -509,7 +512,7 @@ impl Driver {
         if self.quorum.next_offset().is_none() {
             self.stopwatch.fetched(committed.end.since(committed.base));
         }
-        or_die("an append to the metadata log", self.disk.append(committed, self.clock.wall()));
+        or_die("appending to the metadata log", self.disk.append(committed, self.clock.wall()));
         let image = self.disk.image.stable();
         if self.disk.image.in_transaction() {
             tracing::debug!(end = %committed.end, "inside a metadata transaction");
@@ -517,7 +520,7 @@ impl Driver {
         self.publisher.publish(Arc::new(image.clone()));
         self.controllers.set_committed(committed.end);
         if let Some(controller) = &mut self.controller {
-            // Control batches of the quorum count too, and may end beyond the controller's next offset.
+            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
             let next = controller.next_offset().unwrap_or(committed.end);
             controller.committed(committed.end.min(next));
         }
@@ -535,37 +538,37 @@ impl Driver {
     }
 }
 
-/// Writes a snapshot of the committed metadata and deletes metadata that is too old. A failure only makes the next
-/// start slower.
+/// Writes a snapshot of the committed metadata and deletes metadata past retention. A failure only slows down the next
+/// startup.
 fn write_snapshot(disk: &mut MetadataDisk, now: Now, control: &ControlState) -> Option<SnapshotId> {
     let written = disk.write_snapshot(now, control);
     match &written {
         Ok(None) => return None,
-        Ok(Some(id)) => tracing::info!(%id, "metadata snapshot written"),
+        Ok(Some(id)) => tracing::info!(%id, "wrote metadata snapshot"),
         Err(error) => {
             let error: &(dyn std::error::Error + 'static) = error;
-            tracing::error!(error, "a metadata snapshot could not be written");
+            tracing::error!(error, "failed to write a metadata snapshot");
         }
     }
     if let Err(error) = disk.delete_old(now.wall) {
-        tracing::error!(%error, "old metadata could not be deleted");
+        tracing::error!(%error, "failed to delete old metadata");
     }
     written.ok().flatten()
 }
 
 fn or_die(what: &str, result: Result<(), MetadataDiskError>) {
     if let Err(error) = result {
-        // Logs the causes too: only the last of them says, for example, that the disk is full.
+        // Log the whole error chain: only the root cause shows, for example, that the disk is full.
         let error: &(dyn std::error::Error + 'static) = &error;
-        tracing::error!(error, "{what} failed; the process ends");
-        // The state of the disk is unknown, so no destructor may act on the state in memory.
+        tracing::error!(error, "{what} failed; terminating the process");
+        // The on-disk state is unknown, so no destructor may act on the in-memory state.
         std::process::exit(DISK_FAILED);
     }
 }
 
-/// Exit code of a process whose metadata directory has failed; `docs/exit-codes.md` names it.
+/// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
 const DISK_FAILED: i32 = 1;
-// Most commands that share one batch.
+// Maximum number of commands that share one batch.
 const COMMANDS_AT_ONCE: usize = 1_000;
 
 fn status_of(

@@ -1,4 +1,4 @@
-//! A coordinator's records, and the batches that they are written and read in.
+//! Coordinator records and the batches in which they are written and read.
 
 use bytes::Bytes;
 use ottla_record::{
@@ -19,7 +19,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Upper limit of its size in a batch, in bytes.
+    /// Upper bound on the record's size in a batch, in bytes.
     pub(crate) fn size_max(&self) -> usize {
         // Length, attributes, two deltas and two lengths are varints of at most 10 bytes each.
         const OVERHEAD: usize = 60;
@@ -27,7 +27,7 @@ impl Record {
     }
 }
 
-/// Who writes a batch.
+/// The origin of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// The coordinator itself.
@@ -38,33 +38,33 @@ pub enum Writer {
     Marker(EndTransaction),
 }
 
-/// A producer in the epoch of its transaction.
+/// A transactional producer's id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionProducer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// The end of a transaction (API key 27).
+/// A transaction marker to write (WriteTxnMarkers, API key 27).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// The producer, in the epoch of the marker.
+    /// The producer id and the marker's epoch.
     pub producer: TransactionProducer,
-    /// Whether it was committed.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// Epoch of the transaction's coordinator.
+    /// The transaction coordinator's epoch.
     pub coordinator_epoch: i32,
-    /// Whether the producer gets a new epoch for each transaction (KIP-890).
+    /// Whether the producer epoch is bumped on every transaction (KIP-890).
     pub bumps_epochs: bool,
 }
 
 impl Writer {
-    /// The batch of these records, which all get the same timestamp. A marker has none.
+    /// Builds a batch of `records`, all with the same timestamp. A marker takes no records.
     ///
     /// # Errors
-    /// As [`BatchBuilder::build`].
+    /// See [`BatchBuilder::build`].
     pub fn batch(
         self,
         records: &[Record],
@@ -75,7 +75,7 @@ impl Writer {
         match self {
             Self::Coordinator => {}
             Self::Transaction(producer) => {
-                // Kafka's coordinators begin each of their batches with this sequence.
+                // Kafka's coordinators use base sequence 0 for every batch.
                 builder = builder.producer(producer.id, producer.epoch, Sequence::ZERO);
                 builder = builder.transactional();
             }
@@ -96,10 +96,10 @@ impl Writer {
     }
 }
 
-/// Whether a batch ends a transaction: `Some(true)` for a commit, `Some(false)` for an abort.
+/// Whether a batch is a transaction marker: `Some(true)` for a commit, `Some(false)` for an abort.
 ///
 /// # Errors
-/// The batch cannot be read.
+/// Fails if the batch cannot be decoded.
 pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
     if !batch.header().attributes.is_control() {
         return Ok(None);
@@ -112,10 +112,10 @@ pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
     })
 }
 
-/// Replays batches that were read from the log at `next`; returns the offset to read from after them.
+/// Replays batches read from the log at `next`; returns the next offset to read.
 ///
 /// # Errors
-/// A batch is damaged.
+/// Fails if a batch is corrupt.
 pub fn replay(
     machine: &mut impl Machine,
     mut next: Offset,
@@ -123,7 +123,7 @@ pub fn replay(
 ) -> Result<Offset, BatchError> {
     for batch in Batches::new(records) {
         let batch = batch?;
-        // The first batch may begin before the offset that was asked for.
+        // The first batch may start before the requested offset.
         machine.replay_batch(&batch)?;
         next = next.max(batch.header().next_offset());
     }

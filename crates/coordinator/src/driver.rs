@@ -1,4 +1,4 @@
-//! The loop that runs a machine on the log of its partition.
+//! The loop that runs a state machine on its partition's log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,12 +7,12 @@ use ottla_types::{AppendFailure, AppendId, ErrorCode, LeaderEpoch, MonoTime, Now
 use crate::batch::{Record, Writer};
 use crate::machine::{Machine, Phase, Step};
 
-/// The log of the partition.
+/// The partition's log.
 pub trait Log {
-    /// Appends one batch, as [`Writer::batch`] builds it; returns the offset after it.
+    /// Appends one batch, as built by [`Writer::batch`]; returns the offset after it.
     ///
     /// # Errors
-    /// Nothing was appended.
+    /// Fails if the append is rejected; nothing is appended in that case.
     fn append(
         &mut self,
         now: Now,
@@ -20,11 +20,11 @@ pub trait Log {
         records: &[Record],
     ) -> Result<Offset, AppendFailure>;
 
-    /// First offset that is not committed.
+    /// The first uncommitted offset.
     fn high_watermark(&self) -> Offset;
 }
 
-/// Maps the error of a refused append; grouped as in Kafka.
+/// Maps the error code of a rejected append to a failure, grouping codes as Kafka does.
 pub fn append_failure(code: ErrorCode) -> AppendFailure {
     use ErrorCode as E;
     match code {
@@ -41,38 +41,38 @@ pub fn append_failure(code: ErrorCode) -> AppendFailure {
     }
 }
 
-/// What the program around a driver must do.
+/// An action that the driver's owner must perform.
 #[derive(Debug)]
 pub enum Output<M: Machine, C> {
-    /// Answer a request.
+    /// Respond to a request.
     Reply {
-        /// What was handed over with the request.
+        /// The caller value that was passed with the request.
         caller: C,
-        /// The answer.
+        /// The response.
         response: M::Response,
     },
-    /// An action of the machine.
+    /// A side effect requested by the state machine.
     Effect(M::Effect),
 }
 
-/// Runs a machine on its partition. `C` is what an answer needs to find its way.
+/// Runs a state machine on its partition. `C` identifies the caller that a response is routed to.
 ///
-/// After each call that changes it, [`Driver::poll`] is called until it returns `None`.
+/// After each mutating call, call [`Driver::poll`] until it returns `None`.
 #[derive(Debug)]
 pub struct Driver<M: Machine, C> {
     machine: M,
-    /// A machine that holds the whole log, up to this offset. It serves once all of that is committed: after a crash
-    /// the last records may still be lost.
+    /// A state machine that has replayed the log up to this offset. It becomes active once the offset is committed,
+    /// because after a crash the last records may still be lost.
     replayed: Option<(M, Offset)>,
     epoch: LeaderEpoch,
     callers: BTreeMap<Token, C>,
     last_token: u64,
-    /// Ends of the appends that are not committed, in order.
+    /// End offsets of the uncommitted appends, in order.
     uncommitted: VecDeque<Offset>,
 }
 
 impl<M: Machine, C> Driver<M, C> {
-    /// Starts with a new machine, which refuses requests until [`Self::replayed`] brings one that holds the log. This
+    /// Starts with a new state machine, which rejects requests until [`Self::replayed`] supplies a loaded one. This
     /// broker leads the partition in `epoch`.
     pub fn new(machine: M, epoch: LeaderEpoch) -> Self {
         Self {
@@ -85,12 +85,12 @@ impl<M: Machine, C> Driver<M, C> {
         }
     }
 
-    /// The machine.
+    /// The state machine.
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// The machine's phase.
+    /// The state machine's phase.
     pub fn phase(&self) -> Phase {
         self.machine.phase()
     }
@@ -100,10 +100,11 @@ impl<M: Machine, C> Driver<M, C> {
         self.epoch
     }
 
-    /// Notes a later epoch in which this broker leads; false if another broker may have led in between.
+    /// Records a later epoch in which this broker is the leader. Returns false if another broker may have been the
+    /// leader in between.
     ///
-    /// Metadata images may be skipped, so a leader that lost the partition and got it back may see its epoch grow by
-    /// two at once. The records of the other leader are then in the log but not in the machine.
+    /// Metadata images may be skipped, so a leader that lost and regained the partition may see its epoch jump by two.
+    /// The other leader's records are then in the log but not in the state machine.
     #[must_use]
     pub fn leads_in(&mut self, epoch: LeaderEpoch) -> bool {
         let is_next = epoch <= self.epoch.next();
@@ -111,7 +112,7 @@ impl<M: Machine, C> Driver<M, C> {
         is_next
     }
 
-    /// Serves with `machine`, which holds the log up to `end`, as soon as all of that is committed.
+    /// Activates `machine`, which has replayed the log up to `end`, as soon as that offset is committed.
     pub fn replayed(&mut self, machine: M, end: Offset) {
         if self.phase() == Phase::Loading {
             self.replayed = Some((machine, end));
@@ -126,36 +127,37 @@ impl<M: Machine, C> Driver<M, C> {
         self.machine.handle(now, request, token);
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Call when the deadline from [`Self::poll_timeout`] is reached.
     pub fn handle_timeout(&mut self, now: Now) {
         self.machine.handle_timeout(now);
     }
 
-    /// Hands the machine an event that is not a request, unless it is closed.
+    /// Delivers a non-request event to the state machine, unless it is closed.
     pub fn tell(&mut self, event: impl FnOnce(&mut M)) {
         if self.phase() != Phase::Closed {
             event(&mut self.machine);
         }
     }
 
-    /// Closes the machine for good, because another broker leads the partition or this one stops.
+    /// Permanently closes the state machine, because another broker leads the partition or this broker is shutting
+    /// down.
     pub fn close(&mut self, now: Now) {
         self.replayed = None;
         self.uncommitted.clear();
         self.machine.close(now);
     }
 
-    /// The next thing to do; appends to the log on the way.
+    /// Returns the next output, performing any pending appends first.
     ///
     /// # Panics
-    /// If the machine answers a request twice.
+    /// If the state machine responds to a request twice.
     pub fn poll(&mut self, now: Now, log: &mut impl Log) -> Option<Output<M, C>> {
         loop {
             while let Some(step) = self.machine.poll() {
                 match step {
                     Step::Reply { token, response } => {
                         let caller = self.callers.remove(&token);
-                        let caller = caller.expect("every token is answered once");
+                        let caller = caller.expect("each token gets exactly one response");
                         return Some(Output::Reply { caller, response });
                     }
                     Step::Append { id, writer, records } => {
@@ -164,7 +166,7 @@ impl<M: Machine, C> Driver<M, C> {
                     Step::Effect(effect) => return Some(Output::Effect(effect)),
                 }
             }
-            // If a write counts as durable without a sync, the append itself has moved the high watermark.
+            // If writes are considered durable without an fsync, the append itself has advanced the high watermark.
             if !self.advance(now, log) {
                 return None;
             }
@@ -186,7 +188,7 @@ impl<M: Machine, C> Driver<M, C> {
         }
     }
 
-    /// Tells the machine what is committed; false if it has waited for none of that.
+    /// Reports the high watermark to the state machine. Returns false if it has not reached any awaited offset.
     fn advance(&mut self, now: Now, log: &impl Log) -> bool {
         let Some(next) = self.next_uncommitted() else { return false };
         let high_watermark = log.high_watermark();
@@ -202,14 +204,14 @@ impl<M: Machine, C> Driver<M, C> {
         true
     }
 
-    /// The offset that the high watermark must reach next; then [`Self::poll`] is to be called.
+    /// The next offset that the high watermark must reach; call [`Self::poll`] once it does.
     pub fn next_uncommitted(&self) -> Option<Offset> {
         let replayed = self.replayed.as_ref().map(|(_, end)| *end);
         replayed.or_else(|| self.uncommitted.front().copied())
     }
 
-    /// Does not wait for the high watermark any more, because this broker cannot commit. Requests are answered after
-    /// the machine's timeout, or by [`Self::close`].
+    /// Stops waiting for the high watermark because this broker cannot commit. Pending requests complete on the state
+    /// machine's timeout or on [`Self::close`].
     pub fn give_up_commits(&mut self) {
         self.uncommitted.clear();
     }

@@ -1,6 +1,6 @@
-//! Changes that are made but not committed: records on their way into the log, and the requests that wait for them.
+//! Tracks uncommitted changes: the records being written to the log and the requests waiting for them.
 //!
-//! A machine commits or undoes its changes itself; the journal knows which of them belong to which append.
+//! The state machine commits or rolls back its own changes; the journal tracks which changes belong to which append.
 
 use std::collections::VecDeque;
 use std::iter::Sum;
@@ -43,15 +43,16 @@ struct Appended {
     count: Count,
 }
 
-/// All uncommitted appends, with their changes `C` and the requests `W` that wait for them.
+/// All uncommitted appends, with their changes `C` and the requests `W` waiting for them.
 ///
-/// Order, oldest first: `committed`, `appended`, `outstanding`, `queued`; `changes` and `waiting` have the same.
+/// From oldest to newest: `committed`, `appended`, `outstanding`, `queued`. `changes` and `waiting` are in the same
+/// order.
 #[derive(Debug)]
 pub struct Journal<C, W> {
     queued: VecDeque<Queued>,
     outstanding: Option<(AppendId, Count)>,
     appended: VecDeque<Appended>,
-    /// What is left of an append that is committed.
+    /// Items of a committed append that have not been returned yet.
     committed: Count,
     changes: VecDeque<C>,
     waiting: VecDeque<W>,
@@ -59,23 +60,23 @@ pub struct Journal<C, W> {
     pushed: u64,
 }
 
-/// A part of an append that is committed.
+/// An item of a committed append.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Committed<C, W> {
     /// A change. All changes of an append come first.
     Change(C),
-    /// A request that has waited for the append.
+    /// A request that was waiting for the append.
     Waiting(W),
 }
 
-/// What depended on appends that have failed.
+/// The changes and requests that depended on failed appends.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed<C, W> {
-    /// Number of the appends.
+    /// Number of failed appends.
     pub appends: usize,
     /// Their changes, oldest first.
     pub changes: Vec<C>,
-    /// The requests that have waited for them, oldest first.
+    /// The requests that were waiting for them, oldest first.
     pub waiting: Vec<W>,
 }
 
@@ -95,11 +96,11 @@ impl<C, W> Default for Journal<C, W> {
 }
 
 impl<C, W> Journal<C, W> {
-    /// Queues records that must be in one append, with their changes and waiting requests. They join the newest queued
-    /// append if that stays below `target` bytes, unless they belong to a transaction.
+    /// Queues records that must be appended atomically, with their changes and waiting requests. Non-transactional
+    /// records are merged into the newest queued append if the result is at most `target` bytes.
     ///
     /// # Panics
-    /// If there are no records, or records for a marker.
+    /// If `records` is empty for a non-marker, or non-empty for a marker.
     pub fn push(
         &mut self,
         writer: Writer,
@@ -109,7 +110,7 @@ impl<C, W> Journal<C, W> {
         target: usize,
     ) {
         let is_marker = matches!(writer, Writer::Marker(_));
-        assert!(records.is_empty() == is_marker, "an append has records");
+        assert!(records.is_empty() == is_marker, "an append has records unless it is a marker");
         self.pushed += 1;
         let before = (self.changes.len(), self.waiting.len());
         self.changes.extend(changes);
@@ -136,12 +137,12 @@ impl<C, W> Journal<C, W> {
         }
     }
 
-    /// Lets a request wait for all uncommitted appends; returns it if there are none.
+    /// Makes a request wait for all uncommitted appends; returns the request if there are none.
     ///
     /// # Panics
     /// If an append is outstanding.
     pub fn after_all(&mut self, waiting: W) -> Option<W> {
-        assert!(self.outstanding.is_none(), "an append is answered before anything else");
+        assert!(self.outstanding.is_none(), "the outstanding append must be completed first");
         let newest = match (self.queued.back_mut(), self.appended.back_mut()) {
             (Some(queued), _) => &mut queued.count,
             (None, Some(appended)) => &mut appended.count,
@@ -155,41 +156,44 @@ impl<C, W> Journal<C, W> {
     /// The next append to write; it is outstanding until [`Self::appended`] or [`Self::failed`].
     ///
     /// # Panics
-    /// If another one is outstanding.
+    /// If an append is already outstanding.
     pub fn next_append(&mut self) -> Option<(AppendId, Writer, Vec<Record>)> {
-        assert!(self.outstanding.is_none(), "an append is answered before the next is asked for");
+        assert!(
+            self.outstanding.is_none(),
+            "the outstanding append must be completed before the next one"
+        );
         let Queued { id, writer, records, count, .. } = self.queued.pop_front()?;
         self.outstanding = Some((id, count));
         Some((id, writer, records))
     }
 
-    /// Notes that the outstanding append is in the log; `end` is the offset after it. Its requests wait for `timeout`.
+    /// Marks the outstanding append as written; `end` is the offset after it. Its requests expire after `timeout`.
     ///
     /// # Panics
-    /// If another append is outstanding, or none.
+    /// If `id` is not the outstanding append.
     pub fn appended(&mut self, id: AppendId, end: Offset, since: MonoTime, timeout: Duration) {
         let count = self.take_outstanding(id);
         if let Some(last) = self.appended.back() {
-            assert!(last.end < end, "the log grows");
+            assert!(last.end < end, "end offsets must increase");
         }
         let give_up_at = since.after(timeout);
         self.appended.push_back(Appended { end, since, give_up_at, count });
     }
 
-    /// Removes the outstanding append, which has failed.
+    /// Removes the outstanding append after it failed.
     ///
     /// # Panics
-    /// If another append is outstanding, or none.
+    /// If `id` is not the outstanding append.
     pub fn failed(&mut self, id: AppendId) -> Failed<C, W> {
         let failed = self.take_outstanding(id);
         let later: Count = self.queued.iter().map(|queued| queued.count).sum();
         self.remove(1, failed, later)
     }
 
-    /// Removes the outstanding append, which has failed, and all queued ones, because they build on its changes.
+    /// Removes the failed outstanding append and all queued appends, which depend on its changes.
     ///
     /// # Panics
-    /// If another append is outstanding, or none.
+    /// If `id` is not the outstanding append.
     pub fn failed_with_later(&mut self, id: AppendId) -> Failed<C, W> {
         let outstanding = self.take_outstanding(id);
         let appends = 1 + self.queued.len();
@@ -200,7 +204,7 @@ impl<C, W> Journal<C, W> {
 
     fn take_outstanding(&mut self, id: AppendId) -> Count {
         let (expected, count) = self.outstanding.take().expect("an append is outstanding");
-        assert!(expected == id, "appends are answered in order");
+        assert!(expected == id, "appends must complete in order");
         count
     }
 
@@ -214,7 +218,7 @@ impl<C, W> Journal<C, W> {
         }
     }
 
-    /// Removes the next part of the oldest append if the high watermark covers it.
+    /// Pops the next item of the oldest append if the high watermark covers that append.
     pub fn next_committed(&mut self, high_watermark: Offset) -> Option<Committed<C, W>> {
         loop {
             if 0 < self.committed.changes {
@@ -230,7 +234,7 @@ impl<C, W> Journal<C, W> {
         }
     }
 
-    /// Removes the requests that have waited too long; their changes stay.
+    /// Removes the requests that have timed out; their changes remain.
     pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
         let late = self.appended.iter_mut().take_while(|appended| appended.give_up_at <= now);
         let count: usize = late.map(|late| std::mem::take(&mut late.count.waiting)).sum();
@@ -238,23 +242,23 @@ impl<C, W> Journal<C, W> {
         self.waiting.drain(first..first + count).collect()
     }
 
-    /// When the oldest request has waited too long.
+    /// When the oldest waiting request times out.
     pub fn give_up_at(&self) -> Option<MonoTime> {
         let awaited = self.appended.iter().find(|appended| 0 < appended.count.waiting)?;
         Some(awaited.give_up_at)
     }
 
-    /// Whether the oldest append has waited for its commit for at least `patience`.
+    /// Whether the oldest append has been uncommitted for at least `patience`.
     pub fn waits_for(&self, now: MonoTime, patience: Duration) -> bool {
         self.appended.front().is_some_and(|oldest| oldest.since.after(patience) <= now)
     }
 
-    /// Removes everything, because nothing more is committed here; returns the waiting requests.
+    /// Clears the journal because nothing more will be committed on this broker; returns the waiting requests.
     pub fn close(&mut self) -> impl Iterator<Item = W> + use<C, W> {
         std::mem::take(self).waiting.into_iter()
     }
 
-    /// Number of calls of [`Self::push`]; shows whether an operation has written records.
+    /// Number of [`Self::push`] calls so far; used to detect whether an operation wrote records.
     pub fn pushed(&self) -> u64 {
         self.pushed
     }
@@ -281,7 +285,7 @@ mod tests {
         journal.push(Writer::Coordinator, vec![record], [change], [waiting], target);
     }
 
-    /// Appends what is queued first, up to `end`.
+    /// Appends the oldest queued batch, ending at `end`.
     fn append(journal: &mut Letters, end: u64, second: u64) -> usize {
         let (id, _, records) = journal.next_append().unwrap();
         let since = MonoTime::from_millis(second * 1000);
@@ -343,7 +347,11 @@ mod tests {
         assert!(journal.waits_for(at(3), Duration::from_secs(3)));
         assert_eq!(journal.give_up(at(5)), [1]);
         assert_eq!(journal.give_up_at(), Some(at(6)));
-        assert_eq!(committed(&mut journal, 1), "a", "its change is committed nevertheless");
+        assert_eq!(
+            committed(&mut journal, 1),
+            "a",
+            "the timed-out request's change is still committed"
+        );
         assert_eq!(journal.close().collect::<Vec<_>>(), [2, 3]);
         assert_eq!(journal.changes(), 0);
     }

@@ -1,11 +1,11 @@
-//! What all of Kafka's coordinators have in common: they keep their state in a partition of an internal topic.
+//! The runtime shared by all Kafka coordinators, which store their state in a partition of an internal topic.
 //!
-//! A coordinator is a [`Machine`]: requests go in, answers and records come out. A [`Driver`] runs it on the [`Log`] of
-//! its partition: it appends the records, reports which of them are committed, and hands out the answers. A [`Journal`]
-//! helps to write a machine: it keeps the changes that are made but not committed.
+//! A coordinator is a [`Machine`]: it takes requests and produces responses and records. A [`Driver`] runs it on its
+//! partition's [`Log`]: it appends the records, reports which are committed, and returns the responses. A [`Journal`]
+//! helps implement a state machine by tracking uncommitted changes.
 //!
-//! Nothing here does I/O or reads a clock. The program around it passes the time, keeps the deadlines and sends the
-//! answers.
+//! This crate performs no I/O and reads no clock. The caller supplies the time, tracks deadlines and sends the
+//! responses.
 
 #![doc = include_str!("../README.md")]
 

@@ -1,49 +1,49 @@
-//! The interface between a driver and the state machine of one kind of coordinator.
+//! The interface between a driver and a coordinator's state machine.
 
 use ottla_record::{Batch, BatchError};
 use ottla_types::{AppendFailure, AppendId, MonoTime, Now, Offset, Token};
 
 use crate::batch::{Record, Writer};
 
-/// Phase of a coordinator.
+/// The lifecycle phase of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Its partition is being read; requests are refused.
+    /// The partition is being loaded; requests are rejected.
     Loading,
-    /// It serves.
+    /// The coordinator is serving requests.
     Active,
-    /// Another broker is the coordinator now, or the partition could not be read.
+    /// Another broker is now the coordinator, or the partition failed to load.
     Closed,
 }
 
-/// The coordinator of one partition of an internal topic.
+/// The coordinator state machine for one partition of an internal topic.
 ///
-/// After each call that changes it, [`Machine::poll`] is called until it returns `None`.
+/// After each mutating call, call [`Machine::poll`] until it returns `None`.
 pub trait Machine: Sized + Send + 'static {
     /// A request.
     type Request: Send + 'static;
-    /// The answer to a request.
+    /// The response to a request.
     type Response: Send + 'static;
-    /// An action other than an answer or an append.
+    /// An action other than a response or an append.
     type Effect;
 
-    /// Its phase. A new machine is loading.
+    /// The current phase. A new state machine is loading.
     fn phase(&self) -> Phase;
 
-    /// Takes a batch from the log.
+    /// Replays a batch from the log.
     ///
     /// # Errors
-    /// The batch cannot be read.
+    /// Fails if the batch cannot be decoded.
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError>;
 
-    /// Starts to serve: everything up to `end` is replayed and committed. `before` has refused the requests during the
-    /// load, and knows what else has happened meanwhile.
+    /// Becomes active: everything up to `end` is replayed and committed. `before` is the state machine that rejected
+    /// requests during the load; it holds any other events received in the meantime.
     fn begin(&mut self, before: Self, now: Now, end: Offset);
 
-    /// Handles a request; the answer comes out of [`Machine::poll`], now or later.
+    /// Handles a request; [`Machine::poll`] returns the response, immediately or later.
     fn handle(&mut self, now: Now, request: Self::Request, token: Token);
 
-    /// The time of [`Machine::poll_timeout`] has come.
+    /// Called when the deadline from [`Machine::poll_timeout`] is reached.
     fn handle_timeout(&mut self, now: Now);
 
     /// When [`Machine::handle_timeout`] must be called next.
@@ -52,38 +52,38 @@ pub trait Machine: Sized + Send + 'static {
     /// The next step to execute, if any.
     fn poll(&mut self) -> Option<Step<Self>>;
 
-    /// An append is in the log, up to `end`.
+    /// Called when an append has been written to the log; `end` is the offset after it.
     fn appended(&mut self, now: Now, id: AppendId, end: Offset);
 
-    /// An append did not happen.
+    /// Called when an append has failed.
     fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure);
 
-    /// Everything before this offset is committed.
+    /// Called when everything below `high_watermark` is committed.
     fn high_watermark(&mut self, now: Now, high_watermark: Offset);
 
-    /// Refuses all waiting and later requests, and appends nothing more.
+    /// Rejects all pending and future requests and stops appending.
     fn close(&mut self, now: Now);
 }
 
-/// What must be done next for a machine.
+/// The next action to perform on behalf of a state machine.
 #[derive(Debug)]
 pub enum Step<M: Machine> {
-    /// Answer a request. Every token is answered exactly once.
+    /// Respond to a request. Every token gets exactly one response.
     Reply {
-        /// The request.
+        /// Identifies the request.
         token: Token,
-        /// The answer.
+        /// The response.
         response: M::Response,
     },
     /// Append one batch, then call [`Machine::appended`] or [`Machine::append_failed`] before any other method.
     Append {
-        /// Names the append.
+        /// Identifies the append.
         id: AppendId,
         /// The writer of the batch.
         writer: Writer,
-        /// Empty only if the batch is a transaction's marker.
+        /// Empty only if the batch is a transaction marker.
         records: Vec<Record>,
     },
-    /// Anything else.
+    /// Any other side effect.
     Effect(M::Effect),
 }

@@ -1,8 +1,9 @@
-//! Drives coordinators: one shard for each partition of an internal topic that this broker leads.
+//! Runs coordinators: one shard for each internal topic partition that this broker leads.
 //!
-//! Crate `coordinator` runs them on their partitions; here they get a lock, tasks and timers. Requests are handled on the
-//! connection's own task, under a shard's short lock. One task runs the timers of all shards, and a shard has a task of
-//! its own only while it is loaded or waits for the high watermark. [`load`] reads a partition back.
+//! The `coordinator` crate runs the state machines on their partitions; this module adds locking, tasks and timers.
+//! Requests are handled on the connection's task under a briefly held shard lock. One task runs the timers of all
+//! shards; a shard has its own task only while it is loading or waiting for the high watermark. [`load`] replays a
+//! partition.
 
 mod kind;
 mod load;
@@ -25,7 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// The coordinators of one kind on this broker. Cheap to clone.
+/// All of this broker's shards for one kind of coordinator. Cheap to clone.
 pub(crate) struct Coordinator<K: Kind>(Arc<Inner<K>>);
 
 impl<K: Kind> Clone for Coordinator<K> {
@@ -46,12 +47,12 @@ impl<K: Kind> Drop for Inner<K> {
     }
 }
 
-/// What all shards share.
+/// State shared by all shards.
 pub(crate) struct Env<K: Kind> {
     clock: Clock,
     runtime: Handle,
     timers: Timers,
-    /// Recent load times of partitions, in milliseconds.
+    /// Recent partition load times, in milliseconds.
     loads: Recent,
     context: K,
 }
@@ -62,16 +63,16 @@ impl<K: Kind> Env<K> {
     }
 }
 
-/// The answer to one request.
+/// The response to one request.
 pub enum CoordinatorAnswer<R> {
-    /// The answer is ready.
+    /// The response is ready.
     Now(R),
-    /// The answer is sent later.
+    /// The response is sent later.
     Later(oneshot::Receiver<R>),
 }
 
 impl<A: Send + 'static> CoordinatorAnswer<A> {
-    /// The answer; none if the coordinator has stopped.
+    /// Waits for the response; returns `None` if the coordinator has stopped.
     pub async fn wait(self) -> Option<A> {
         match self {
             Self::Now(answer) => Some(answer),
@@ -81,7 +82,7 @@ impl<A: Send + 'static> CoordinatorAnswer<A> {
 }
 
 impl<K: Kind> Coordinator<K> {
-    /// Coordinators without shards. Must be called inside a tokio runtime.
+    /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
     pub(crate) fn start(clock: Clock, context: K) -> Self {
         let env = Arc::new(Env {
             clock,
@@ -97,13 +98,12 @@ impl<K: Kind> Coordinator<K> {
         }))
     }
 
-    /// What the shards share.
+    /// The context shared by all shards.
     pub(crate) fn context(&self) -> &K {
         &self.0.env.context
     }
 
-    /// Follows the published metadata: takes over partitions that this broker leads now, and lets go of
-    /// the others.
+    /// Applies a metadata delta: loads partitions that this broker now leads and unloads the others.
     pub(crate) fn follow(&self, replicas: &ReplicaManager, delta: &ImageDelta) {
         let node = Some(replicas.node.id());
         let (mut lost, mut led) = (Vec::new(), Vec::new());
@@ -114,7 +114,7 @@ impl<K: Kind> Coordinator<K> {
                 _ => lost.push((topic, index)),
             }
         }
-        // A topic that was made again is in both lists.
+        // A recreated topic appears in both lists.
         for (topic, index) in lost {
             self.partition_lost(topic, index);
         }
@@ -122,18 +122,18 @@ impl<K: Kind> Coordinator<K> {
             let hosted = replicas.partitions.find(Some(topic), K::TOPIC);
             match hosted.and_then(|topic| topic.partition(index)) {
                 Some(partition) => self.partition_led(partition, epoch),
-                // The replica is offline, which is logged already.
+                // The replica is offline, which has already been logged.
                 None => self.partition_lost(topic, index),
             }
         }
     }
 
-    /// Loads the partition that this broker leads in `epoch`, unless it is loaded already and no other broker has led
-    /// it since.
+    /// Loads a partition that this broker leads in `epoch`, unless it is already loaded and no other broker has led it
+    /// since.
     pub(crate) fn partition_led(&self, partition: Arc<Partition>, epoch: LeaderEpoch) {
         let index = partition.topic_partition().partition;
         if let Some(known) = self.shard(index) {
-            // A shard that could not be loaded is closed, and is loaded again here.
+            // A shard that failed to load is closed, so it is reloaded here.
             if known.topic_id() == partition.topic_id() && !known.is_closed() && known.led_in(epoch)
             {
                 return;
@@ -145,7 +145,7 @@ impl<K: Kind> Coordinator<K> {
         self.0.env.runtime.spawn(load::run(shard));
     }
 
-    /// Closes the shard of a partition that another broker leads now, or that is deleted; pending requests are refused.
+    /// Closes the shard of a partition that was deleted or has a new leader; pending requests are rejected.
     pub(crate) fn partition_lost(&self, topic: TopicId, index: PartitionIndex) {
         let lost = self.0.shards.remove_if(&index, |_, shard| shard.topic_id() == topic);
         if let Some((_, shard)) = lost {
@@ -154,12 +154,12 @@ impl<K: Kind> Coordinator<K> {
         }
     }
 
-    /// Closes all shards when the node stops: pending requests are refused, and nothing is appended any more.
+    /// Closes all shards on shutdown: pending requests are rejected and nothing more is appended.
     pub(crate) fn close(&self) {
         self.shards().iter().for_each(|shard| shard.close());
     }
 
-    /// Asks the shard of a partition; without one this broker is not the coordinator.
+    /// Submits a request to a partition's shard. If there is no shard, this broker is not the coordinator.
     pub(crate) fn ask(
         &self,
         partition: PartitionIndex,
@@ -168,7 +168,7 @@ impl<K: Kind> Coordinator<K> {
         self.ask_admitted(partition, request, Admission::default())
     }
 
-    /// As [`Self::ask`], for a request whose append may begin a transaction.
+    /// Like [`Self::ask`], for a request whose append may begin a transaction.
     pub(crate) fn ask_admitted(
         &self,
         partition: PartitionIndex,
@@ -181,12 +181,12 @@ impl<K: Kind> Coordinator<K> {
         }
     }
 
-    /// Mean and longest recent load time of a partition, in milliseconds.
+    /// Average and maximum recent partition load time, in milliseconds.
     pub(crate) fn load_times(&self) -> Option<(f64, f64)> {
         self.0.env.loads.read(self.0.env.clock.now().since(MonoTime::ZERO))
     }
 
-    /// All shards, in order of their partitions.
+    /// All shards, in partition order.
     pub(crate) fn shards(&self) -> Vec<Arc<Shard<K>>> {
         let mut shards: Vec<_> = self.0.shards.iter().map(|entry| entry.value().clone()).collect();
         shards.sort_by_key(|shard| shard.index());
@@ -198,7 +198,7 @@ impl<K: Kind> Coordinator<K> {
     }
 }
 
-/// The partition of an internal topic that a key belongs to; `partitions` is their number while the topic does not
+/// The internal topic partition for `key`. `partitions` is the partition count to assume while the topic does not
 /// exist.
 pub(crate) fn partition_of(
     node: &NodeContext,
@@ -211,7 +211,7 @@ pub(crate) fn partition_of(
     partition_among(key, found.unwrap_or(partitions))
 }
 
-/// Kafka's rule: the absolute value of Java's `String.hashCode`, or 0 for the smallest integer, which has none.
+/// Kafka's mapping: the absolute value of Java's `String.hashCode` (0 for `i32::MIN`) modulo the partition count.
 fn partition_among(key: &str, partitions: u32) -> PartitionIndex {
     let hash = java_string_hash(key).checked_abs().map_or(0, i32::unsigned_abs);
     PartitionIndex(hash % partitions.max(1))
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn keys_go_to_the_partition_that_kafka_chooses() {
-        // Hashes 101574 and 3556498, then a negative one, and the smallest.
+        // The hashes are 101574, 3556498, a negative value and `i32::MIN`.
         assert_eq!(partition_among("foo", 50), PartitionIndex(24));
         assert_eq!(partition_among("test", 50), PartitionIndex(48));
         assert_eq!(java_string_hash("my-group"), -1_906_497_762);

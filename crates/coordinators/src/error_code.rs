@@ -1,6 +1,6 @@
-//! Maps errors of coordinators to Kafka's error codes.
+//! Maps coordinator errors to Kafka error codes.
 //!
-//! Each match names every variant, so that a new one does not compile until its code is decided.
+//! The matches are exhaustive, so a new variant does not compile until it is assigned a code.
 
 use ottla_group::GroupError;
 use ottla_partitions::Refusal;
@@ -8,7 +8,7 @@ use ottla_share::ShareError;
 use ottla_txn::TxnError;
 use ottla_types::ErrorCode;
 
-/// The error code for a refusal of a group coordinator.
+/// The error code for a group coordinator error.
 pub const fn group_error(error: GroupError) -> ErrorCode {
     match error {
         GroupError::UnknownServerError => ErrorCode::UnknownServerError,
@@ -40,7 +40,7 @@ pub const fn group_error(error: GroupError) -> ErrorCode {
     }
 }
 
-/// The same with the coordinator's text.
+/// Like [`group_error`], but keeps the coordinator's error message.
 pub(crate) fn group_refusal(refused: ottla_group::Refused) -> Refusal {
     match (group_error(refused.error), refused.message) {
         (code, Some(text)) => Refusal::with_string(code, text),
@@ -48,12 +48,12 @@ pub(crate) fn group_refusal(refused: ottla_group::Refused) -> Refusal {
     }
 }
 
-/// The wire code of a coordinator's result for a part of a request; 0 is success.
+/// The wire code for a coordinator's result for one item of a request; 0 is success.
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(ErrorCode::None, group_error).code()
 }
 
-/// The error code for a refusal of a transaction coordinator.
+/// The error code for a transaction coordinator error.
 pub const fn txn_error(error: TxnError) -> ErrorCode {
     match error {
         TxnError::UnknownServerError => ErrorCode::UnknownServerError,
@@ -74,7 +74,7 @@ pub const fn txn_error(error: TxnError) -> ErrorCode {
     }
 }
 
-/// Kafka's code for an error of a queue or of the share coordinator, with its text.
+/// The Kafka error code and message for a share-partition or share coordinator error.
 pub(crate) fn share_refusal(error: ShareError) -> Refusal {
     let code = match error {
         ShareError::Loading => ErrorCode::CoordinatorLoadInProgress,
@@ -91,8 +91,8 @@ pub(crate) fn share_refusal(error: ShareError) -> Refusal {
     Refusal::with_string(code, error.to_string())
 }
 
-/// What members are told when the share coordinator refuses their partition's leader for good. Fenced, they look for the
-/// leader, which then reads the state again.
+/// The error returned to members when the share coordinator permanently rejects their partition leader. On fencing,
+/// members rediscover the leader, which then reloads the state.
 pub(crate) fn told_to_members(refusal: &Refusal) -> Refusal {
     let is_fenced =
         [ErrorCode::FencedLeaderEpoch, ErrorCode::FencedStateEpoch].contains(&refusal.code);

@@ -1,8 +1,7 @@
-//! The group coordinator: one shard for each partition of `__consumer_offsets` that this broker
-//! leads.
+//! The group coordinator: one shard for each `__consumer_offsets` partition that this broker leads.
 //!
-//! Crate `group` makes the decisions and [`super::coordinator`] executes them. Here is what only groups need: their
-//! settings, and their view of the topics.
+//! The `group` crate makes the decisions and [`super::coordinator`] executes them. This module contains the
+//! group-specific parts: settings and the view of topic metadata.
 
 mod figures;
 mod kind;
@@ -33,7 +32,7 @@ use kind::{Groups, Settings};
 use ottla_links::SharedImage;
 pub(crate) use topics::configured_groups;
 
-/// The topic that groups and their offsets live in.
+/// The internal topic that stores groups and their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The group coordinator of this broker. Cheap to clone.
@@ -87,7 +86,7 @@ fn size(count: u32) -> usize {
 }
 
 impl GroupHandle {
-    /// A coordinator without shards. Must be called inside a tokio runtime.
+    /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
     pub fn start(replicas: &Arc<ReplicaManager>) -> Self {
         Self::with(replicas, Settings::of(&replicas.node.config.load()))
     }
@@ -97,8 +96,8 @@ impl GroupHandle {
         Self { replicas: replicas.clone(), shards }
     }
 
-    /// Follows the published metadata: takes over partitions that this broker leads now, lets go
-    /// of the others, forgets the offsets of deleted topics.
+    /// Applies a metadata delta: loads partitions that this broker now leads, unloads the others, and deletes the
+    /// offsets of deleted topics.
     pub(crate) fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
         self.reconfigure(image);
         self.show_topics(delta, image);
@@ -115,7 +114,7 @@ impl GroupHandle {
         }
     }
 
-    /// Tells the shards what topics there are now.
+    /// Updates the shards' view of the topic metadata.
     fn show_topics(&self, delta: &ImageDelta, image: &SharedImage) {
         let topics: Arc<dyn Topics> = Arc::new(topics::ImageTopics(image.clone()));
         self.shards.context().topics.store(Arc::new(topics.clone()));
@@ -146,12 +145,12 @@ impl GroupHandle {
         }
     }
 
-    /// Closes all shards when the node stops: pending requests are refused, and nothing is appended any more.
+    /// Closes all shards on shutdown: pending requests are rejected and nothing more is appended.
     pub(crate) fn close(&self) {
         self.shards.close();
     }
 
-    /// Asks the shard of a group; without one this broker is not the group's coordinator.
+    /// Submits a request to a group's shard. If there is no shard, this broker is not the group's coordinator.
     pub fn ask(&self, group: &GroupId, request: Request) -> CoordinatorAnswer<Response> {
         self.ask_partition(self.partition_of(group), request)
     }
@@ -162,10 +161,10 @@ impl GroupHandle {
         shard.is_some_and(|shard| shard.look(|groups| groups.is_share_group(group)))
     }
 
-    /// Asks about a share group.
+    /// Submits a share group request.
     ///
     /// # Errors
-    /// The coordinator refuses.
+    /// Fails if the coordinator rejects the request.
     pub fn ask_share(
         &self,
         group: &GroupId,
@@ -180,10 +179,10 @@ impl GroupHandle {
         }
     }
 
-    /// Asks about a streams group.
+    /// Submits a streams group request.
     ///
     /// # Errors
-    /// The coordinator refuses.
+    /// Fails if the coordinator rejects the request.
     pub fn ask_streams(
         &self,
         group: &GroupId,
@@ -206,14 +205,14 @@ impl GroupHandle {
         }
     }
 
-    /// The partition of `__consumer_offsets` that a group belongs to.
+    /// The `__consumer_offsets` partition for a group.
     pub fn partition_of(&self, group: &str) -> PartitionIndex {
         let node = &self.replicas.node;
         let partitions = node.config.load().groups.offsets_topic.partitions;
         coordinator::partition_of(node, OFFSETS_TOPIC, partitions, group)
     }
 
-    /// Asks the shard of a partition.
+    /// Submits a request to a partition's shard.
     pub fn ask_partition(
         &self,
         partition: PartitionIndex,
@@ -222,7 +221,7 @@ impl GroupHandle {
         self.shards.ask(partition, request)
     }
 
-    /// As [`Self::ask_partition`], for offsets that may be the first of their transaction in this partition.
+    /// Like [`Self::ask_partition`], for an offset commit that may be its transaction's first write to this partition.
     pub fn ask_admitted(
         &self,
         partition: PartitionIndex,
@@ -232,18 +231,18 @@ impl GroupHandle {
         self.shards.ask_admitted(partition, request, admission)
     }
 
-    /// Asks every shard of this broker.
+    /// Submits a request to every shard on this broker.
     pub fn ask_all(&self, request: &Request) -> Vec<CoordinatorAnswer<Response>> {
         let shards = self.shards.shards();
         shards.iter().map(|shard| self.ask_partition(shard.index(), request.clone())).collect()
     }
 
-    /// Mean and longest recent load time of a partition, in milliseconds.
+    /// Average and maximum recent partition load time, in milliseconds.
     pub fn load_times(&self) -> Option<(f64, f64)> {
         self.shards.load_times()
     }
 
-    /// Every offset that is stored here, with its group, topic and partition.
+    /// All offsets stored on this broker, with their group, topic and partition.
     pub fn offsets(&self) -> Vec<(GroupId, Topic, PartitionIndex, CommittedOffset)> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
@@ -258,7 +257,7 @@ impl GroupHandle {
         all
     }
 
-    /// How many members each group here has.
+    /// The member count of each group on this broker.
     pub fn sizes(&self) -> Vec<(GroupId, usize)> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
@@ -269,7 +268,7 @@ impl GroupHandle {
         all
     }
 
-    /// Recent events of the groups here, oldest first.
+    /// Recent events of the groups on this broker, oldest first.
     pub fn history(&self) -> Vec<GroupEvent> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
@@ -279,7 +278,7 @@ impl GroupHandle {
         all
     }
 
-    /// Figures of all shards.
+    /// Metrics summed over all shards.
     pub fn figures(&self) -> GroupFigures {
         let mut sum = *self.shards.context().retired.lock();
         for shard in self.shards.shards() {

@@ -1,4 +1,4 @@
-//! Coordinators of groups and transactions on the partitions of a broker.
+//! The group, transaction and share coordinators that run on a broker's partitions.
 
 #![doc = include_str!("../README.md")]
 
@@ -31,20 +31,20 @@ pub use write_markers::write_markers;
 
 /// The coordinators of a broker.
 pub struct Coordinators {
-    /// Coordinates groups.
+    /// The group coordinator.
     pub groups: GroupHandle,
-    /// Coordinates transactions.
+    /// The transaction coordinator.
     pub transactions: TransactionHandle,
-    /// Share coordinators, and the queues of the partitions that this broker leads.
+    /// The share coordinator and the share-partitions that this broker leads.
     pub shares: ShareHandle,
-    /// Ids for idempotent producers.
+    /// Allocates ids for idempotent producers.
     pub producer_ids: ProducerIds,
-    /// Asks coordinators of transactions, here and on other brokers.
+    /// Sends verification requests to local and remote transaction coordinators.
     pub verifier: Verifier,
 }
 
 impl Coordinators {
-    /// Coordinators without shards. Must be called inside a tokio runtime.
+    /// Creates the coordinators with no shards. Must be called inside a tokio runtime.
     pub fn start(replicas: &Arc<ReplicaManager>, forwarder: &Forwarder) -> Self {
         let links = Arc::new(BrokerLinks::new(replicas.node.clone(), "transactions"));
         let producer_ids = ProducerIds::new(replicas.node.clone(), forwarder.clone());
@@ -55,14 +55,14 @@ impl Coordinators {
         Self { groups, shares, transactions, producer_ids, verifier }
     }
 
-    /// Follows the published metadata.
+    /// Applies a published metadata delta.
     pub fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
         self.groups.apply(delta, image);
         self.transactions.apply(delta, image);
         self.shares.apply(delta, image);
     }
 
-    /// Refuses pending requests when the node stops; nothing is appended any more.
+    /// Rejects pending requests on shutdown; nothing more is appended.
     pub fn close(&self) {
         self.groups.close();
         self.transactions.close();

@@ -1,7 +1,7 @@
-//! Hands out producer ids one by one from blocks that the controller allocates.
+//! Hands out producer ids from blocks allocated by the controller.
 //!
-//! The next block is fetched before the current one is used up. A request that finds no id left waits for the block.
-//! (Kafka answers `COORDINATOR_LOAD_IN_PROGRESS` at once, and the client waits for its backoff.)
+//! The next block is prefetched before the current one is exhausted. If no id is left, a request waits for the block.
+//! (Kafka returns `COORDINATOR_LOAD_IN_PROGRESS` immediately, and the client backs off.)
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use ottla_links::{ForwardError, Forwarder, NodeContext};
 use ottla_types::{ErrorCode, ProducerId};
 use parking_lot::Mutex;
 
-/// The next block is asked for when less than a tenth of the current one is left.
+/// The next block is requested when less than a tenth of the current one remains.
 const PREFETCH_DIVISOR: u64 = 10;
 /// How long a request waits for a block.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Pause after the controller did not give a block.
+/// Backoff after a failed block allocation.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// The producer ids of this broker. Cheap to clone.
+/// This broker's producer id allocator. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ProducerIds(Arc<Inner>);
 
@@ -31,7 +31,7 @@ struct Inner {
     asking: tokio::sync::Mutex<()>,
 }
 
-/// Ids that are not handed out yet.
+/// Ids that have not been handed out yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Blocks {
     current: Range<u64>,
@@ -41,7 +41,7 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Takes an id, if there is one; the flag says whether a block should be fetched now.
+    /// Takes an id, if available; the flag indicates whether to prefetch a block now.
     fn take(&mut self) -> (Option<ProducerId>, bool) {
         if self.current.is_empty()
             && let Some(next) = self.next.take()
@@ -57,21 +57,21 @@ impl Blocks {
         (id, prefetch)
     }
 
-    /// Whether a block is still needed: a request that waited for an id may have fetched one.
+    /// Whether the prefetch is still needed: a request waiting for an id may already have fetched a block.
     fn wants_more(&mut self) -> bool {
         self.prefetching &= self.next.is_none();
         self.prefetching
     }
 
     fn add(&mut self, block: Range<u64>) {
-        assert!(!block.is_empty(), "a block has ids");
+        assert!(!block.is_empty(), "a block must not be empty");
         self.next = Some(block);
         self.prefetching = false;
     }
 }
 
 impl ProducerIds {
-    /// No block is fetched before the first id is wanted.
+    /// The first block is not fetched until an id is needed.
     pub(crate) fn new(node: Arc<NodeContext>, forwarder: Forwarder) -> Self {
         let (blocks, asking) = (Mutex::default(), tokio::sync::Mutex::default());
         Self(Arc::new(Inner { node, forwarder, blocks, asking }))
@@ -90,7 +90,7 @@ impl ProducerIds {
                 match ids.fetch().await {
                     Ok(block) => ids.blocks.lock().add(block),
                     Err(error) => {
-                        tracing::warn!(%error, "no block of producer ids");
+                        tracing::warn!(%error, "failed to allocate a producer id block");
                         ids.blocks.lock().prefetching = false;
                     }
                 }
@@ -99,10 +99,10 @@ impl ProducerIds {
         id
     }
 
-    /// Takes an id; fetches a block first if none is left.
+    /// Takes an id, fetching a block first if none is left.
     ///
     /// # Errors
-    /// The controller gives none in time.
+    /// Fails if the controller does not allocate a block in time.
     pub async fn wait(&self) -> Result<ProducerId, ErrorCode> {
         let attempt = async {
             loop {
@@ -114,7 +114,7 @@ impl ProducerIds {
                 match self.0.fetch().await {
                     Ok(block) => self.0.blocks.lock().add(block),
                     Err(error) => {
-                        tracing::warn!(%error, "no block of producer ids");
+                        tracing::warn!(%error, "failed to allocate a producer id block");
                         tokio::time::sleep(BACKOFF).await;
                     }
                 }
@@ -127,14 +127,16 @@ impl ProducerIds {
 }
 
 impl Inner {
-    /// Asks the controller for a block.
+    /// Requests a block from the controller.
     async fn fetch(&self) -> Result<Range<u64>, ForwardError> {
-        // Not the epoch in the image: just after a start that is still the one of the previous process.
+        // Do not use the image's broker epoch: right after startup it still belongs to the previous process.
         let (node, epoch) = (self.node.id(), self.node.registration.raw_epoch());
         let (start, count) = self.forwarder.allocate_producer_ids(node, epoch).await?;
         match (u64::try_from(start), u64::try_from(count)) {
             (Ok(start), Ok(count @ 1..)) => Ok(start..start.saturating_add(count)),
-            _ => Err(ForwardError::Codec(format!("a block of {count} ids from {start}"))),
+            _ => Err(ForwardError::Codec(format!(
+                "invalid producer id block of {count} ids starting at {start}"
+            ))),
         }
     }
 }
@@ -156,7 +158,7 @@ mod tests {
                 prefetches.push(expected);
             }
         }
-        // Once, when two of twenty are left.
+        // Exactly one prefetch, when two of the twenty ids remain.
         assert_eq!(prefetches, [17]);
         assert_eq!(blocks.take(), (None, false));
         blocks.add(1000..1010);

@@ -1,8 +1,8 @@
-//! Share groups (KIP-932) on this broker, whose three parts may be on three brokers.
+//! Share groups (KIP-932) on this broker. A share group's three components may run on three different brokers.
 //!
-//! The group's coordinator knows the members. The leader of each partition has a [`Queue`], which hands out records. A
-//! share coordinator, reached through the [`ShareStore`], keeps what the queue must not forget. Here the work that the
-//! group's coordinator has for the share coordinators is carried out.
+//! The group coordinator tracks the members. Each partition leader has a [`Queue`], which delivers records. The share
+//! coordinator, accessed through the [`ShareStore`], persists the share-partition state. This module executes the state
+//! operations that the group coordinator requests from the share coordinators.
 
 mod dead_letters;
 mod meters;
@@ -31,15 +31,15 @@ pub use queues::{QueueFigures, Queues};
 pub use sessions::{Place, Sessions};
 pub use store::ShareStore;
 
-/// The internal topic of the share coordinators.
+/// The share coordinator's internal topic.
 pub const SHARE_TOPIC: &str = "__share_group_state";
 
 /// Share groups on this broker. Cheap to clone.
 #[derive(Clone)]
 pub struct ShareHandle {
-    /// The share coordinators.
+    /// Access to the share coordinators.
     pub store: Arc<ShareStore>,
-    /// The partitions that this broker leads, as share groups read them.
+    /// The share-partitions that this broker leads.
     pub queues: Arc<Queues>,
     groups: GroupHandle,
 }
@@ -68,11 +68,11 @@ impl ShareHandle {
         self.store.close();
     }
 
-    /// Gives partitions their state, with the start offsets of `start`, and tells the group's coordinator; returns those
-    /// that have failed.
+    /// Initializes share-partition state with the start offsets from `start` and reports the result to the group
+    /// coordinator; returns the partitions that failed.
     ///
     /// # Errors
-    /// The group's coordinator refuses.
+    /// Fails if the group coordinator rejects the request.
     pub async fn initialize(
         &self,
         group: &GroupId,
@@ -99,10 +99,11 @@ impl ShareHandle {
         Ok(failed)
     }
 
-    /// Deletes an empty group's state of these topics, or of all; returns the result for each topic that had some.
+    /// Deletes an empty group's state for `topics`, or for all topics; returns the result for each topic that had
+    /// state.
     ///
     /// # Errors
-    /// The group's coordinator refuses.
+    /// Fails if the group coordinator rejects the request.
     pub async fn delete(
         &self,
         group: &GroupId,
@@ -111,7 +112,7 @@ impl ShareHandle {
         let ShareResponse::Work(work) =
             self.groups.ask_share(group, ShareRequest::Delete(topics)).await?
         else {
-            unreachable!("a deletion is answered with work")
+            unreachable!("the response to a deletion lists the state to delete")
         };
         let all = self.store.call_all(group, &work.partitions, |_, _| Ask::Delete).await;
         let failures: Vec<_> =
@@ -126,7 +127,7 @@ impl ShareHandle {
     }
 }
 
-/// The settings of the groups that have any of their own.
+/// The effective configs of the groups that have overrides.
 pub(crate) fn own_configs<'a>(
     image: &'a ClusterImage,
     broker: &'a ShareConfig,

@@ -1,9 +1,8 @@
-//! The transaction coordinator: one shard for each partition of `__transaction_state` that this broker
-//! leads.
+//! The transaction coordinator: one shard for each `__transaction_state` partition that this broker leads.
 //!
-//! Crate `txn` makes the decisions, [`super::coordinator`] executes them. [`markers`] ends transactions in the
-//! partitions that they wrote to. [`admission`] is the other side: before a transaction begins in a partition, the
-//! partition's leader asks the transaction's coordinator.
+//! The `txn` crate makes the decisions and [`super::coordinator`] executes them. [`markers`] writes the markers that
+//! complete transactions in their partitions. [`verification`] is the partition leader's side: it checks with the
+//! transaction coordinator before a transaction first writes to a partition.
 
 mod admission;
 mod kind;
@@ -26,7 +25,7 @@ pub use admission::{Entry, ProducerQueues, Turn, Verifier, outcomes};
 use kind::{Settings, Transactions};
 use markers::Delivery;
 
-/// The topic with the state of transactions.
+/// The internal topic that stores transaction state.
 pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 
 /// The transaction coordinator of this broker. Cheap to clone.
@@ -34,7 +33,7 @@ pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 pub struct TransactionHandle {
     replicas: Arc<ReplicaManager>,
     shards: Coordinator<Transactions>,
-    /// The task that writes markers ends with the last handle: it must not keep the log directories locked.
+    /// The marker task exits when the last handle is dropped, so that it does not keep the log directories locked.
     _delivery: Arc<Delivery>,
 }
 
@@ -57,7 +56,7 @@ impl Settings {
 }
 
 impl TransactionHandle {
-    /// A coordinator without shards. Must be called inside a tokio runtime.
+    /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
     pub fn start(
         replicas: &Arc<ReplicaManager>,
         groups: &GroupHandle,
@@ -74,7 +73,7 @@ impl TransactionHandle {
         Self { replicas: replicas.clone(), shards, _delivery: delivery }
     }
 
-    /// Follows the published metadata.
+    /// Applies a published metadata delta.
     pub(crate) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
         let settings = Settings::of(&self.replicas.node.config.load(), image);
         let current = &self.shards.context().settings;
@@ -87,40 +86,40 @@ impl TransactionHandle {
         self.shards.follow(&self.replicas, delta);
     }
 
-    /// Closes all shards when the node stops: pending requests are refused, and nothing is appended any more.
+    /// Closes all shards on shutdown: pending requests are rejected and nothing more is appended.
     pub(crate) fn close(&self) {
         self.shards.close();
     }
 
-    /// Asks every shard of this broker.
+    /// Submits a request to every shard on this broker.
     pub fn ask_all(&self, request: &Request) -> Vec<CoordinatorAnswer<Response>> {
         let shards = self.shards.shards();
         shards.iter().map(|shard| self.shards.ask(shard.index(), request.clone())).collect()
     }
 
-    /// Transactions that have ended in all partitions, but whose last record is not in the coordinator's log yet.
+    /// Number of transactions whose markers are all written but whose final record is not yet in the coordinator's log.
     pub fn ends_to_write(&self) -> usize {
         let shards = self.shards.shards();
         shards.iter().map(|shard| shard.look(|it| it.stats().unfinished)).sum()
     }
 
-    /// Ends of transactions that wait until their partitions have a leader.
+    /// Number of markers waiting for their partitions to get a leader.
     pub fn markers_without_leader(&self) -> usize {
         self.shards.context().without_leader.load(Ordering::Relaxed)
     }
 
-    /// Mean and longest recent load time of a partition, in milliseconds.
+    /// Average and maximum recent partition load time, in milliseconds.
     pub fn load_times(&self) -> Option<(f64, f64)> {
         self.shards.load_times()
     }
 
-    /// Asks the coordinator of the transactional id that the request is about.
+    /// Submits a request to the shard of its transactional id.
     pub fn ask(&self, request: Request) -> CoordinatorAnswer<Response> {
         let id = request.id().map(TransactionalId::as_str).unwrap_or_default();
         self.shards.ask(self.partition_of(id), request)
     }
 
-    /// The partition of `__transaction_state` that a transactional id belongs to.
+    /// The `__transaction_state` partition for a transactional id.
     pub fn partition_of(&self, id: &str) -> PartitionIndex {
         partition_of(&self.replicas.node, id)
     }

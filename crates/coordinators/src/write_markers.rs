@@ -1,7 +1,7 @@
-//! Writes the commit and abort markers of transactions to partitions that this broker leads.
+//! Writes transaction commit and abort markers to partitions that this broker leads.
 //!
-//! In `__consumer_offsets` the group coordinator writes the marker, because the transaction's offsets take effect with
-//! it.
+//! For `__consumer_offsets` the group coordinator writes the marker, because the marker makes the transaction's offsets
+//! take effect.
 
 use std::sync::Arc;
 
@@ -20,17 +20,17 @@ use crate::coordinator::CoordinatorAnswer;
 use crate::error_code::group_error;
 use crate::group::{GroupHandle, OFFSETS_TOPIC};
 
-/// State of a marker's write.
+/// The state of a marker write.
 enum Written {
     /// Finished, with this error code.
     Done(ErrorCode),
-    /// Appended; the offset is where the high watermark must get to.
+    /// Appended; waiting for the high watermark to pass the marker.
     Appended(Arc<Partition>, Appended),
-    /// The group coordinator writes it and answers.
+    /// Delegated to the group coordinator; waiting for its response.
     ByCoordinator(CoordinatorAnswer<Response>),
 }
 
-/// Writes markers, and waits until they are committed; answers in the order of the request.
+/// Writes markers and waits until they are committed; returns the results in request order.
 pub async fn write_markers(
     replicas: &ReplicaManager,
     groups: &GroupHandle,
@@ -38,7 +38,7 @@ pub async fn write_markers(
 ) -> Vec<WritableTxnMarkerResult> {
     let patience = replicas.node.config.load().network.request_timeout;
     let deadline = tokio::time::Instant::now() + patience;
-    // All markers are appended before the first wait.
+    // Append all markers before waiting for any of them.
     let mut begun = Vec::with_capacity(markers.len());
     for marker in markers {
         let mut topics = Vec::with_capacity(marker.topics.len());
@@ -98,7 +98,7 @@ fn begin(
     let records = match marker.batch(now.timestamp()) {
         Ok(records) => records,
         Err(error) => {
-            tracing::error!(%error, "a marker cannot be built");
+            tracing::error!(%error, "failed to build a transaction marker");
             return Written::Done(ErrorCode::UnknownServerError);
         }
     };
@@ -116,7 +116,7 @@ async fn finish(written: Written) -> ErrorCode {
         Written::Appended(partition, appended) => loop {
             match partition.committed(&appended).await {
                 Ok(()) => return ErrorCode::None,
-                // Woken before the marker was committed: waits again, without a limit. The caller has its own timeout.
+                // Woken before the marker was committed, so keep waiting. The caller enforces the timeout.
                 Err(ErrorCode::RequestTimedOut) => {}
                 Err(code) => return code,
             }
@@ -131,7 +131,7 @@ async fn finish(written: Written) -> ErrorCode {
                 | GroupError::CoordinatorLoadInProgress,
             ))) => ErrorCode::NotLeaderOrFollower,
             Some(Response::EndTransaction(Err(error))) => group_error(error),
-            Some(_) => unreachable!("EndTransaction was asked"),
+            Some(_) => unreachable!("unexpected response to EndTransaction"),
         },
     }
 }

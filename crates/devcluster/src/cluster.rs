@@ -1,5 +1,5 @@
 //! The nodes and the network between them. One task on the main thread owns them: it starts and stops nodes, and
-//! carries out orders.
+//! executes control commands.
 
 use std::io;
 use std::path::Path;
@@ -19,10 +19,10 @@ use crate::plan::{self, Ports, Size};
 use crate::ports::FreePorts;
 use crate::process::Running;
 
-/// Pause between two checks of nodes that start.
+/// Interval between readiness checks during startup.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Time limit for all nodes to stop.
+/// Timeout for all nodes to shut down.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// The nodes, and the network between them.
@@ -30,13 +30,13 @@ pub(crate) struct Cluster {
     id: String,
     nodes: Vec<Running>,
     network: Network,
-    /// Notifies of child processes that have ended.
+    /// SIGCHLD, which signals that a child process may have exited.
     children: Signal,
-    /// Keeps the ports of nodes that are down from being given to other clusters.
+    /// Keeps the ports of stopped nodes reserved against other clusters.
     _ports: FreePorts,
 }
 
-/// Chooses free ports, and opens the proxy ports for the network faults.
+/// Allocates free ports, and opens the proxy ports used for network fault injection.
 pub(crate) struct LocalPorts<'a>(pub(crate) FreePorts, pub(crate) &'a Network);
 
 impl Ports for LocalPorts<'_> {
@@ -50,24 +50,24 @@ impl Ports for LocalPorts<'_> {
 }
 
 impl Cluster {
-    /// Plans the nodes, writes their properties and lets `format` format their directories.
+    /// Plans the nodes, writes their properties files, and formats their directories with `format`.
     pub(crate) fn prepare(
         args: &DevArgs,
         data: &Path,
         format: impl Fn(&Path, Option<&str>) -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
         let children = signal(SignalKind::child())
-            .map_err(|error| failed("signals cannot be handled", &error))?;
+            .map_err(|error| failed("failed to install the SIGCHLD handler", &error))?;
         let network = Network::default();
         let size = Size { brokers: args.nodes, controllers: args.controllers };
         let port = (args.port != 0).then_some(args.port);
         let mut ports = LocalPorts(FreePorts::default(), &network);
         let members = plan::lay_out(size, port, data, &mut ports)
-            .map_err(|error| failed("the nodes have no ports", &error))?;
+            .map_err(|error| failed("failed to allocate ports", &error))?;
         let overrides = args.overrides.iter().map(|text| {
-            let (key, value) = text
-                .split_once('=')
-                .ok_or_else(|| Failure::usage(format!("{text:?} is no KEY=VALUE")))?;
+            let (key, value) = text.split_once('=').ok_or_else(|| {
+                Failure::usage(format!("invalid override {text:?}: expected KEY=VALUE"))
+            })?;
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         });
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
@@ -88,7 +88,7 @@ impl Cluster {
     pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
         let mut all = 0..self.nodes.len();
         all.try_for_each(|at| self.start(at))
-            .map_err(|error| failed("a node cannot be started", &error))
+            .map_err(|error| failed("failed to start a node", &error))
     }
 
     fn start(&mut self, at: usize) -> io::Result<()> {
@@ -103,7 +103,7 @@ impl Cluster {
                 for node in &mut self.nodes {
                     if let Some(status) = node.ended() {
                         let (id, tail) = (node.member.id, node.tail());
-                        let text = format!("node {id} ended with {status}:\n{tail}");
+                        let text = format!("node {id} exited with {status}:\n{tail}");
                         return Err(Failure::new(Exit::Failed, text));
                     }
                 }
@@ -116,22 +116,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a child process may have ended.
+    /// Waits until a child process may have exited.
     pub(crate) async fn child_ended(&mut self) {
         self.children.recv().await;
     }
 
-    /// Collects processes that have ended unexpectedly, and prints this.
+    /// Reaps and reports nodes that have exited.
     pub(crate) fn reap(&mut self) {
         for node in &mut self.nodes {
             if let Some(status) = node.ended() {
                 let (id, log) = (node.member.id, node.member.log_file());
-                eprintln!("node {id} ended with {status}; its log is {}", log.display());
+                eprintln!("node {id} exited with {status}; see {}", log.display());
             }
         }
     }
 
-    /// Carries out an order, or says why not.
+    /// Executes a control command, or returns why it was rejected.
     pub(crate) fn carry_out(&mut self, order: Order) -> Result<(), String> {
         match order {
             Order::Show => Ok(()),
@@ -139,14 +139,14 @@ impl Cluster {
                 let nodes: Vec<NodeId> = self.nodes.iter().map(|node| node.member.id).collect();
                 let pairs = between.pairs(&nodes);
                 if pairs.is_empty() {
-                    return Err("there are no such nodes".to_owned());
+                    return Err("no matching nodes".to_owned());
                 }
                 self.network.change(&pairs, |route| change.apply(route));
                 Ok(())
             }
             Order::Node(id, action) => {
                 let at = self.nodes.iter().position(|node| node.member.id == id);
-                let at = at.ok_or_else(|| format!("there is no node {id}"))?;
+                let at = at.ok_or_else(|| format!("unknown node {id}"))?;
                 self.act_on(at, action).map_err(|error| format!("node {id}: {error}"))
             }
         }
@@ -164,13 +164,13 @@ impl Cluster {
         }
     }
 
-    /// Stops all nodes at the same time, so that each can still reach the others for its controlled shutdown. Another
-    /// message of `stops` ends the wait.
+    /// Stops all nodes concurrently, so that each can still reach the others during its controlled shutdown. Another
+    /// message on `stops` cancels the wait.
     pub(crate) async fn stop(mut self, mut stops: mpsc::Receiver<()>) -> Exit {
         let changed: Vec<_> = self.network.changed().into_keys().collect();
         self.network.change(&changed, |route| *route = Route::default());
         for node in &mut self.nodes {
-            // Fails for nodes that do not run, which need no signal.
+            // Fails for nodes that are not running, which need no signal.
             let _ = node.notify(Notice::Continue).and_then(|()| node.notify(Notice::Terminate));
         }
         let all = async {
@@ -181,7 +181,7 @@ impl Cluster {
         tokio::select! {
             () = all => return Exit::Ok,
             () = tokio::time::sleep(PATIENCE) => {
-                eprintln!("warning: not all nodes stopped in time; they are killed");
+                eprintln!("warning: some nodes did not shut down in time; killing them");
             }
             Some(()) = stops.recv() => {}
         }
@@ -193,7 +193,7 @@ impl Cluster {
         ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 
-    /// State of the cluster as JSON.
+    /// The cluster's state as JSON.
     pub(crate) fn describe(&self) -> Value {
         let at = |port: Option<u16>| port.map(|port| format!("127.0.0.1:{port}"));
         let node = |node: &Running| {
@@ -223,7 +223,7 @@ impl Cluster {
         })
     }
 
-    /// Prints where the cluster is; `faults` is the address for orders.
+    /// Prints the cluster's addresses; `faults` is the address of the fault injection endpoint.
     pub(crate) fn announce(&self, format: DevFormat, data: &Path, faults: &str) {
         if format == DevFormat::Json {
             let mut line = self.describe();
@@ -253,6 +253,6 @@ impl Cluster {
         println!("  bootstrap.servers  {}", self.bootstrap());
         println!("  faults             curl http://{faults}/help");
         println!("  data               {}", data.display());
-        println!("Ctrl-C stops it.");
+        println!("Press Ctrl-C to stop.");
     }
 }

@@ -1,10 +1,10 @@
-//! A slow disk: the parent writes to a node's standard input how much longer each sync is to take, in milliseconds, one
-//! number a line.
+//! Simulates a slow disk: the parent writes the extra fsync delay to a node's standard input, in milliseconds, one
+//! number per line.
 
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
-/// Reads delays until the input ends, and calls `apply` with each; for the node's side.
+/// The node's side: reads delays until EOF, and calls `apply` with each.
 pub fn read_sync_delays(input: impl BufRead, apply: impl Fn(Duration)) {
     let numbers = input.lines().map_while(Result::ok).filter_map(|line| line.parse().ok());
     numbers.map(Duration::from_millis).for_each(apply);

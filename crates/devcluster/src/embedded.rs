@@ -29,9 +29,9 @@ pub enum LinkState {
     Reset,
 }
 
-/// A cluster of child processes. Nodes are killed when it is dropped, or when the thread that started them ends.
+/// A cluster of child processes. Nodes are killed when it is dropped, or when the thread that started them exits.
 ///
-/// Every method that takes a node id panics if the cluster has no such node.
+/// Every method that takes a node ID panics if the cluster has no such node.
 #[derive(Debug)]
 pub struct EmbeddedCluster {
     program: PathBuf,
@@ -44,11 +44,11 @@ pub struct EmbeddedCluster {
 }
 
 impl EmbeddedCluster {
-    /// Allocates ports and writes each node's `server.properties` below `data`. Brokers have the ids from 1, followed
-    /// by the dedicated controllers; without any, each broker is also a controller.
+    /// Allocates ports and writes each node's `server.properties` under `data`. Broker IDs start at 1, followed by the
+    /// dedicated controllers; if there are none, each broker is also a controller.
     ///
     /// # Errors
-    /// There are no free ports, or a file cannot be written.
+    /// Fails if there are no free ports or a file cannot be written.
     pub fn prepare(
         program: &Path,
         brokers: u32,
@@ -78,7 +78,7 @@ impl EmbeddedCluster {
         self.node(node).member.properties_file()
     }
 
-    /// Path of the file with a node's output, over all its restarts.
+    /// Path of the file that collects a node's output across restarts.
     pub fn log_file(&self, node: NodeId) -> PathBuf {
         self.node(node).member.log_file()
     }
@@ -88,7 +88,7 @@ impl EmbeddedCluster {
         self.node(node).member.clients
     }
 
-    /// Process id of a node that was started and whose exit has not been collected.
+    /// Process ID of a node that has been started and not yet reaped.
     pub fn pid(&self, node: NodeId) -> Option<u32> {
         self.node(node).pid()
     }
@@ -101,16 +101,16 @@ impl EmbeddedCluster {
     /// Starts a node without waiting for it.
     ///
     /// # Errors
-    /// It is running, or the binary cannot be executed.
+    /// Fails if the node is already running or the binary cannot be executed.
     pub fn start(&mut self, node: NodeId) -> io::Result<()> {
         let (network, program) = (self.network.clone(), self.program.clone());
         network.start_node(node, || self.node_mut(node).start_program(&program))
     }
 
-    /// Sends SIGKILL to a node and waits for its exit.
+    /// Sends SIGKILL to a node and waits for it to exit.
     ///
     /// # Errors
-    /// It is not running.
+    /// Fails if the node is not running.
     pub fn kill(&mut self, node: NodeId) -> io::Result<()> {
         self.node_mut(node).kill()
     }
@@ -118,20 +118,20 @@ impl EmbeddedCluster {
     /// Sends a signal to a node.
     ///
     /// # Errors
-    /// It is not running.
+    /// Fails if the node is not running.
     pub fn signal(&self, node: NodeId, notice: Notice) -> io::Result<()> {
-        notify(self.pid(node).ok_or_else(|| io::Error::other("it is not running"))?, notice)
+        notify(self.pid(node).ok_or_else(|| io::Error::other("not running"))?, notice)
     }
 
-    /// Collects the exit status of a node that has exited; it is returned once.
+    /// Reaps a node that has exited and returns its exit status, only once.
     pub fn take_exit_status(&mut self, node: NodeId) -> Option<ExitStatus> {
         self.node_mut(node).ended()
     }
 
-    /// Adds a delay to each fsync of a node, also after restarts.
+    /// Adds a delay to each of a node's fsyncs. The setting persists across restarts.
     ///
     /// # Errors
-    /// The node has just exited.
+    /// Fails if the node has just exited.
     pub fn set_sync_delay(&mut self, node: NodeId, delay: Duration) -> io::Result<()> {
         self.node_mut(node).slow(delay)
     }
@@ -147,11 +147,17 @@ impl EmbeddedCluster {
     }
 
     fn node(&self, id: NodeId) -> &Running {
-        self.nodes.iter().find(|node| node.member.id == id).expect("a node of this cluster")
+        self.nodes
+            .iter()
+            .find(|node| node.member.id == id)
+            .expect("node ID must belong to this cluster")
     }
 
     fn node_mut(&mut self, id: NodeId) -> &mut Running {
-        self.nodes.iter_mut().find(|node| node.member.id == id).expect("a node of this cluster")
+        self.nodes
+            .iter_mut()
+            .find(|node| node.member.id == id)
+            .expect("node ID must belong to this cluster")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Accepts orders by HTTP and returns the state of the cluster.
+//! The HTTP endpoint that accepts control commands and returns the cluster's state.
 
 use std::io;
 
@@ -10,17 +10,17 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::order::{HELP, Order};
 
-/// An order, and the channel for its answer.
+/// A control command and the channel for its response.
 pub(crate) type Request = (Order, oneshot::Sender<Result<Value, String>>);
 
-/// Accepts orders by HTTP on a free port of the loopback interface, and returns the address.
+/// Serves control commands over HTTP on a free loopback port, and returns the address.
 pub(crate) async fn listen(orders: mpsc::Sender<Request>) -> io::Result<String> {
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;
     let address = listener.local_addr()?.to_string();
     let routes = Router::new().fallback(answer).with_state(orders);
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, routes).await {
-            eprintln!("warning: faults can no longer be ordered: {error}");
+            eprintln!("warning: the fault injection endpoint has stopped: {error}");
         }
     });
     Ok(address)
@@ -41,7 +41,7 @@ async fn answer(
     let Some(order) = Order::parse(uri.path()) else {
         return text(StatusCode::NOT_FOUND, HELP.to_owned());
     };
-    // Browsers set this header. A web page that is open on this machine must not be able to order faults.
+    // Browsers set this header. A web page open on this machine must not be able to inject faults.
     let foreign = headers.contains_key(header::ORIGIN);
     if order != Order::Show && (method != Method::POST || foreign) {
         let advice = format!("curl -X POST {}\n", uri.path());
@@ -55,6 +55,6 @@ async fn answer(
             (StatusCode::OK, json, format!("{state}\n"))
         }
         Ok(Err(refused)) => text(StatusCode::CONFLICT, format!("{refused}\n")),
-        _ => text(StatusCode::SERVICE_UNAVAILABLE, "the cluster stops\n".to_owned()),
+        _ => text(StatusCode::SERVICE_UNAVAILABLE, "the cluster is shutting down\n".to_owned()),
     }
 }

@@ -1,10 +1,14 @@
-//! `ottla dev --nodes N`: a throw-away cluster of several processes on this machine, with faults on demand.
+//! `ottla dev --nodes N`: a throwaway multi-process cluster on this machine, with fault injection.
 //!
-//! [`run`] must be called by the binary `ottla`, since it starts its own program again as `ottla server` for each node.
-//! It only signals processes that it has started and that have not ended, and never searches for others.
+//! [`run`] must be called from the `ottla` binary, since it re-executes the current program as `ottla server` for each
+//! node. It only signals running processes that it started, and never searches for others.
 
 #![doc = include_str!("../README.md")]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command talks to its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "the command prints its status for the user"
+)]
 
 mod cluster;
 mod disk;
@@ -25,14 +29,14 @@ use cluster::Cluster;
 pub use disk::read_sync_delays;
 pub use embedded::{EmbeddedCluster, LinkState};
 
-/// Runs a throw-away cluster with its data in `data` until `stops` has a message; a second one ends the nodes at once.
-/// Must run on the main thread, because nodes end with the thread that has started them.
+/// Runs a throwaway cluster with its data in `data` until `stops` receives a message; a second message kills the nodes
+/// immediately. Must run on the main thread, because nodes are killed when the thread that started them exits.
 ///
-/// `format` gets the `server.properties` of a node and the cluster id, if one is known; it formats the node's directories
-/// unless they are formatted, and returns the cluster id.
+/// `format` receives a node's `server.properties` and the cluster ID, if already known. It formats the node's
+/// directories if necessary, and returns the cluster ID.
 ///
 /// # Errors
-/// A node cannot be prepared or started, or ends before all are ready.
+/// Fails if a node cannot be prepared or started, or exits before all nodes are ready.
 pub async fn run(
     args: &DevArgs,
     data: &Path,
@@ -48,7 +52,8 @@ pub async fn run(
     }
     let (orders, mut ordered) = mpsc::channel(1);
     let faults = http::listen(orders).await;
-    let faults = faults.map_err(|error| failed("no port for faults", &error))?;
+    let faults =
+        faults.map_err(|error| failed("failed to open the fault injection port", &error))?;
     cluster.announce(args.format, data, &faults);
     loop {
         tokio::select! {

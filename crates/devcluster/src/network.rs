@@ -1,8 +1,8 @@
-//! The network between the nodes. Each connection between two nodes goes through a proxy port of this process, which can
-//! hold back data, end the connection or delay it.
+//! The network between the nodes. Every inter-node connection goes through a proxy port in this process, which can hold
+//! back data, delay it, or reset the connection.
 //!
-//! Connections of other processes, such as clients, are never disturbed. Data that is held back is not lost: it arrives
-//! once the fault is over, as after TCP's retransmissions.
+//! Connections from other processes, such as clients, are never affected. Held data is not lost: it is delivered once
+//! the fault is removed, as with TCP retransmission.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,15 +19,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Maximum number of bytes that are forwarded at a time, and of these pieces that are under route in one direction.
+/// Maximum size of a forwarded chunk, and maximum number of chunks in flight per direction.
 const PIECE: usize = 64 * 1024;
 const PIECES: usize = 64;
 
-/// How often a connection is looked up before it counts as ended, and the pause between two attempts.
+/// Number of attempts to find a connection's owner before assuming that it has closed, and the pause between attempts.
 const LOOKS: u32 = 100;
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Pause after an error of `accept`.
+/// Backoff after a failed `accept`.
 const BACKOFF: Duration = Duration::from_millis(20);
 
 /// The state of the network from one node to another.
@@ -42,25 +42,25 @@ pub(crate) struct Route {
 pub(crate) enum State {
     #[default]
     Open,
-    /// Data does not arrive, without an error, as with an unplugged cable.
+    /// Data silently stops arriving, as with an unplugged cable.
     Held,
-    /// Connections are closed, new ones too.
+    /// Connections are reset, including new ones.
     Broken,
 }
 
-/// The pairs with a fault: from the first node to the second.
+/// The routes that have a fault, keyed by (from, to).
 type Routes = BTreeMap<(NodeId, NodeId), Route>;
 
 /// The proxy ports of all nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network {
     routes: watch::Sender<Routes>,
-    /// Process ids of the nodes, by which the origin of a connection is found.
+    /// The nodes by process ID, used to identify the origin of a connection.
     processes: Arc<Mutex<BTreeMap<u32, NodeId>>>,
 }
 
 impl Network {
-    /// Opens a proxy port for a node's port, and returns it. Must be called inside a tokio runtime.
+    /// Opens a proxy for a node's port, and returns the proxy's port. Must be called inside a tokio runtime.
     pub(crate) fn open_proxy(&self, node: NodeId, inside: u16) -> io::Result<u16> {
         let proxy = std::net::TcpListener::bind(("127.0.0.1", 0))?;
         proxy.set_nonblocking(true)?;
@@ -70,8 +70,8 @@ impl Network {
         Ok(port)
     }
 
-    /// Starts a node and stores its process id. On a loaded machine the node may connect to others before `start`
-    /// returns. So the lock is held meanwhile: without the process id its connections would count as those of a client.
+    /// Starts a node and records its process ID. The lock is held throughout, because on a loaded machine the node may
+    /// connect to others before `start` returns, and its connections would be mistaken for a client's.
     pub(crate) fn start_node(
         &self,
         node: NodeId,
@@ -84,7 +84,7 @@ impl Network {
         Ok(())
     }
 
-    /// Changes the state of some pairs; those without a fault are removed from the list.
+    /// Updates the routes of these pairs, dropping those that no longer have a fault.
     pub(crate) fn change(&self, pairs: &[(NodeId, NodeId)], change: impl Fn(&mut Route)) {
         self.routes.send_modify(|routes| {
             for pair in pairs {
@@ -94,7 +94,7 @@ impl Network {
         });
     }
 
-    /// The pairs with a fault.
+    /// The routes that have a fault.
     pub(crate) fn changed(&self) -> Routes {
         self.routes.borrow().clone()
     }
@@ -105,13 +105,13 @@ impl Network {
                 Ok((near, peer)) => {
                     tokio::spawn(self.clone().carry(near, peer, to, inside));
                 }
-                // The client has gone, or too many files are open for the moment.
+                // The client disconnected, or file descriptors are temporarily exhausted.
                 Err(_) => tokio::time::sleep(BACKOFF).await,
             }
         }
     }
 
-    /// Forwards one connection. Both sides notice its end by their own sockets.
+    /// Forwards one connection. Each side sees it close on its own socket.
     async fn carry(self, near: TcpStream, peer: SocketAddr, to: NodeId, inside: u16) {
         let processes = self.processes.clone();
         let proxy = near.local_addr();
@@ -130,7 +130,7 @@ impl Network {
             let (far_read, far_write) = far.into_split();
             tokio::try_join!(pump(near_read, far_write, there), pump(far_read, near_write, back))
         };
-        // An error of one side has closed the other, which is all that the nodes need to know.
+        // Ignore the result: an error on one side closes the other, which is all that the nodes need to see.
         tokio::select! {
             _ = carried => {}
             () = watched.broken() => {}
@@ -138,7 +138,7 @@ impl Network {
     }
 }
 
-/// Finds the node that has opened a connection; none if it was a client.
+/// Finds the node that opened a connection; `None` if it was a client.
 fn origin(
     processes: &Mutex<BTreeMap<u32, NodeId>>,
     peer: SocketAddr,
@@ -157,7 +157,7 @@ fn origin(
     None
 }
 
-/// One direction of a connection; `pair` is none for connections of clients.
+/// One direction of a connection; `pair` is `None` for client connections.
 #[derive(Clone)]
 struct Link {
     pair: Option<(NodeId, NodeId)>,
@@ -165,7 +165,7 @@ struct Link {
 }
 
 impl Link {
-    /// Waits until data that was sent at `sent_at` may arrive.
+    /// Waits until data sent at `sent_at` may be delivered.
     async fn pass(&mut self, sent_at: Instant) -> io::Result<()> {
         let Some(pair) = self.pair else { return Ok(()) };
         let settled = self.routes.wait_for(|routes| state(routes, pair) != State::Held).await;
@@ -181,13 +181,13 @@ impl Link {
         }
     }
 
-    /// Waits until the connection must be closed.
+    /// Waits until the connection must be reset.
     async fn broken(&mut self) {
         let Some((from, to)) = self.pair else { return std::future::pending().await };
         let is_broken = |routes: &Routes| {
             state(routes, (from, to)) == State::Broken || state(routes, (to, from)) == State::Broken
         };
-        // An error means that the network is dropped, which also ends the connection.
+        // An error means that the network was dropped, which also closes the connection.
         let _ = self.routes.wait_for(is_broken).await;
     }
 }
@@ -226,7 +226,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// A connection through a proxy port to a listener of this process, and that listener.
+    /// Connects through a proxy to a new local listener, and returns the stream and the listener.
     async fn connect(network: &Network, to: u32) -> (TcpStream, TcpListener) {
         let inside = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = inside.local_addr().unwrap().port();
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(heard(&mut far).await, 1);
         network.change(&[(NodeId(1), NodeId(2))], |route| route.state = State::Held);
         near.write_u8(2).await.unwrap();
-        // The opposite direction is open: its byte arrives, while the held one has not arrived.
+        // The opposite direction is open: its byte arrives, but the held one does not.
         far.write_u8(3).await.unwrap();
         assert_eq!(heard(&mut near).await, 3);
         assert!(far.try_read(&mut [0]).is_err());

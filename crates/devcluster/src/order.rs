@@ -1,38 +1,38 @@
-//! The orders that a throw-away cluster accepts while it runs, as paths of its HTTP listener.
+//! The control commands that a running dev cluster accepts, as HTTP paths.
 //!
-//! They are only parsed here; crate::cluster carries them out.
+//! They are only parsed here; `crate::cluster` executes them.
 
 use ottla_types::NodeId;
 use std::time::Duration;
 
 use crate::network::{Route, State};
 
-/// The list of all orders, for `/help` and unknown paths.
+/// The list of all commands, returned for `/help` and for unknown paths.
 pub(crate) const HELP: &str = "\
-POST /kill/2            SIGKILL to node 2; /stop/2 stops it in order
-POST /start/2           starts it again
-POST /pause/2           SIGSTOP; /continue/2 lets it go on
-POST /slow/50/2         each sync of node 2's disk takes 50 ms more; /slow/0/2 ends that
-POST /cut/2             nothing passes between node 2 and the others; /cut/2/3 between these two
-POST /mute/2            nothing that node 2 says reaches the others; /mute/2/3 reaches node 3
-POST /break/2           connections between node 2 and the others end; /break/2/3
-POST /delay/50/2        what passes between node 2 and the others takes 50 ms more; /delay/50/2/3
-POST /heal              all ways are open again
-GET  /                  how the nodes are
+POST /kill/2            send SIGKILL to node 2; /stop/2 shuts it down cleanly
+POST /start/2           start node 2 again
+POST /pause/2           send SIGSTOP to node 2; /continue/2 resumes it
+POST /slow/50/2         add 50 ms to each fsync of node 2; /slow/0/2 removes the delay
+POST /cut/2             block traffic between node 2 and all others; /cut/2/3 only with node 3
+POST /mute/2            block traffic from node 2 to all others; /mute/2/3 only to node 3
+POST /break/2           reset connections between node 2 and all others; /break/2/3 only with node 3
+POST /delay/50/2        delay traffic between node 2 and all others by 50 ms; /delay/50/2/3 only with node 3
+POST /heal              remove all network faults
+GET  /                  show the cluster's state
 ";
 
-/// An order.
+/// A control command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     /// Only return the state.
     Show,
     /// Change the state of a node.
     Node(NodeId, Action),
-    /// Change the network between nodes.
+    /// Change the routes between nodes.
     Routes(Between, Change),
 }
 
-/// A change of a node's state.
+/// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Kill,
@@ -40,12 +40,12 @@ pub(crate) enum Action {
     Start,
     Pause,
     Continue,
-    /// Makes each sync of its disk take so much longer.
+    /// Adds this delay to each of the node's fsyncs.
     Slow(Duration),
 }
 
-/// The pairs of nodes that are meant: all, those of one node, or a single pair. If `both` is false, only the direction
-/// from the first node is.
+/// Selects node pairs: all pairs, those involving one node, or a single pair. If `both` is false, only the direction
+/// from the first node is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Between {
     pub(crate) one: Option<NodeId>,
@@ -53,7 +53,7 @@ pub(crate) struct Between {
     pub(crate) both: bool,
 }
 
-/// A change of the network.
+/// A change to a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Become(State),
@@ -62,7 +62,7 @@ pub(crate) enum Change {
 }
 
 impl Order {
-    /// Parses a path; `None` if it is no order.
+    /// Parses a path; `None` if it is not a valid command.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let words: Vec<&str> = path.split('/').filter(|word| !word.is_empty()).collect();
         let Some((verb, rest)) = words.split_first() else { return Some(Self::Show) };
@@ -104,7 +104,7 @@ fn millis(number: u32) -> Duration {
 }
 
 impl Between {
-    /// The pairs, as (from, to), among these nodes.
+    /// The selected (from, to) pairs among `nodes`.
     pub(crate) fn pairs(self, nodes: &[NodeId]) -> Vec<(NodeId, NodeId)> {
         let meant = |end: Option<NodeId>, node: NodeId| end.is_none_or(|end| end == node);
         let all = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
@@ -118,7 +118,7 @@ impl Between {
 }
 
 impl Change {
-    /// Applies the change to one pair.
+    /// Applies the change to one route.
     pub(crate) fn apply(self, route: &mut Route) {
         match self {
             Self::Become(state) => route.state = state,
@@ -132,7 +132,7 @@ impl Change {
 mod tests {
     use super::*;
 
-    /// The pairs that a path means in a cluster of three nodes, as `from-to`.
+    /// The pairs that a path selects in a three-node cluster, as `from-to`.
     fn routes(path: &str) -> String {
         let Some(Order::Routes(between, _)) = Order::parse(path) else { panic!("{path}") };
         let pairs = between.pairs(&[NodeId(1), NodeId(2), NodeId(3)]);

@@ -1,6 +1,6 @@
-//! Plans a throw-away cluster: nodes, roles, ports and properties.
+//! Plans a throwaway cluster: nodes, roles, ports and properties.
 //!
-//! It only decides: the free ports are passed in, and the caller writes the files.
+//! Does no I/O itself: the caller supplies the free ports and writes the files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_types::NodeId;
 
-/// Maximum number of replicas of internal and new topics, as in Kafka's defaults for internal ones.
+/// Maximum replication factor for internal and new topics, matching Kafka's default for internal topics.
 const REPLICAS_MAX: u32 = 3;
 
 /// Size of the cluster.
@@ -16,59 +16,59 @@ const REPLICAS_MAX: u32 = 3;
 pub(crate) struct Size {
     /// Number of brokers.
     pub(crate) brokers: u32,
-    /// Number of separate controllers; without any, each broker is a controller too.
+    /// Number of dedicated controllers; if 0, each broker is also a controller.
     pub(crate) controllers: u32,
 }
 
-/// A node.
+/// A node's ID, roles, ports and directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) id: NodeId,
     /// Value of `process.roles`.
     pub(crate) roles: &'static str,
-    /// Port for clients.
+    /// Port of the client listener.
     pub(crate) clients: Option<u16>,
-    /// Port for other brokers.
+    /// The inter-broker listener.
     pub(crate) broker: Option<Listener>,
-    /// Port for controllers, and for brokers that ask the controller.
+    /// The controller listener.
     pub(crate) controller: Option<Listener>,
     /// Port for metrics and health checks.
     pub(crate) http: u16,
-    /// Folder with its properties, log and data.
+    /// Directory for the node's properties file, log and data.
     pub(crate) folder: PathBuf,
 }
 
-/// A listener for other nodes, with a proxy port that the network faults need.
+/// An inter-node listener, with the proxy port used for network fault injection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
-    /// Port of the node's listener.
+    /// The port that the node binds.
     pub(crate) own: u16,
-    /// Proxy port, which the other nodes use.
+    /// The proxy port that other nodes connect to.
     pub(crate) proxy: u16,
 }
 
-/// Chooses ports.
+/// Allocates ports.
 pub(crate) trait Ports {
-    /// A free port for a listener of a node.
+    /// Returns a free port for a node's listener.
     fn free(&mut self) -> io::Result<u16>;
-    /// A proxy port for the port `own` of a node.
+    /// Returns a proxy port that forwards to the node's port `own`.
     fn proxy(&mut self, node: NodeId, own: u16) -> io::Result<u16>;
 }
 
 impl Member {
-    /// Its `server.properties`.
+    /// Path of the node's `server.properties`.
     pub(crate) fn properties_file(&self) -> PathBuf {
         self.folder.join("server.properties")
     }
 
-    /// File with its output.
+    /// Path of the file that collects the node's output.
     pub(crate) fn log_file(&self) -> PathBuf {
         self.folder.join("log")
     }
 }
 
-/// Plans the nodes. Brokers have the lowest ids. Their ports for clients are `port` and the following ones, or any free
-/// ones.
+/// Plans the nodes. Brokers get the lowest IDs, and consecutive client ports starting at `port`, or any free ports if
+/// it is `None`.
 pub(crate) fn lay_out(
     size: Size,
     port: Option<u16>,
@@ -92,7 +92,7 @@ pub(crate) fn lay_out(
             _ if !is_broker => None,
             None => Some(ports.free()?),
             Some(first) => {
-                let past = || io::Error::other("--port leaves no room for so many nodes");
+                let past = || io::Error::other("--port is too high for this number of nodes");
                 let next = u16::try_from(number - 1).ok().and_then(|n| first.checked_add(n));
                 Some(next.ok_or_else(past)?)
             }
@@ -114,10 +114,10 @@ pub(crate) fn lay_out(
     Ok(members)
 }
 
-/// The properties of one of the nodes. `overrides`, given on the command line, replace defaults.
+/// Renders one node's properties. `overrides`, from the command line, replace the defaults.
 ///
 /// # Errors
-/// One of them sets a property that must differ between the nodes, such as `node.id`.
+/// Fails if an override sets a per-node property, such as `node.id`.
 pub(crate) fn properties(
     member: &Member,
     all: &[Member],
@@ -127,7 +127,7 @@ pub(crate) fn properties(
     properties.extend(overrides.iter().cloned());
     for (key, value) in own(member, all) {
         if overrides.iter().any(|(given, _)| given == key) {
-            return Err(format!("{key} is not for --override: each node of a cluster has its own"));
+            return Err(format!("cannot --override {key}: it is set separately for each node"));
         }
         properties.insert(key.to_owned(), value);
     }
@@ -192,7 +192,7 @@ fn own(member: &Member, all: &[Member]) -> Vec<(&'static str, String)> {
 mod tests {
     use super::*;
 
-    /// Ports in ascending order; a proxy port is a thousand higher than its target.
+    /// Allocates ascending ports; a proxy port is its target plus 1000.
     struct Counted(u16);
 
     impl Ports for Counted {

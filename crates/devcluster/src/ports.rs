@@ -1,34 +1,34 @@
-//! Ports for programs that must be told their ports before they start, and need the same ones after a restart.
+//! Allocates ports for programs that need them before they start, and need the same ones after a restart.
 //!
-//! The kernel uses the ports of its own range for outgoing connections, so a node that restarts could lose such a port.
-//! These ports are below that range, in blocks. The first port of a block is kept open as long as this value lives,
-//! which reserves the block against other processes that use the same scheme.
+//! The kernel assigns ephemeral ports to outgoing connections, so a restarting node could lose a port in that range.
+//! These ports lie below it, in blocks. The first port of a block stays bound as long as the allocator lives, which
+//! reserves the block against other processes that use the same scheme.
 
 use std::io;
 use std::net::TcpListener;
 
-/// Lowest port of the blocks, and the start of Linux's own range (`ip_local_port_range`).
+/// The lowest port allocated, and the start of Linux's ephemeral range (`ip_local_port_range`).
 const LOWEST: u16 = 10_240;
 const HIGHEST: u16 = 32_768;
 
-/// Ports in a block, including the one that reserves it.
+/// Ports per block, including the one that reserves the block.
 const BLOCK: u16 = 64;
 
-/// Returns each port only once.
+/// A port allocator that returns each port only once.
 #[derive(Debug, Default)]
 pub(crate) struct FreePorts {
     held: Vec<TcpListener>,
-    /// The unused ports of the last block.
+    /// The unused ports of the current block.
     left: std::ops::Range<u16>,
-    /// Blocks that were tried so far.
+    /// Number of blocks tried so far.
     tried: u16,
 }
 
 impl FreePorts {
-    /// A free port of the loopback interface.
+    /// Returns a free loopback port.
     ///
     /// # Errors
-    /// There is no free port.
+    /// Fails if there is no free port.
     pub(crate) fn take(&mut self) -> io::Result<u16> {
         loop {
             let Some(port) = self.left.next() else {
@@ -43,7 +43,7 @@ impl FreePorts {
 
     fn take_block(&mut self) -> io::Result<()> {
         const BLOCKS: u16 = (HIGHEST - LOWEST) / BLOCK;
-        // Processes that start one after another try different blocks first.
+        // Spread processes with consecutive PIDs across different blocks.
         let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap_or_default();
         while self.tried < BLOCKS {
             let first = LOWEST + (start * 7 + self.tried) % BLOCKS * BLOCK;

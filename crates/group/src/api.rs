@@ -1,7 +1,7 @@
-//! Requests to a shard and its responses: Kafka's requests without their wire form.
+//! Shard requests and responses: Kafka's messages, independent of their wire format.
 //!
-//! The caller handles authorization, checks that topics exist, and does what depends on an API
-//! version only in its encoding. A response that failed as a whole carries its reason in `error`.
+//! The caller handles authorization, checks that topics exist, and deals with API version differences that affect only
+//! the encoding. A top-level error is reported in the response's `error` field.
 
 use std::time::Duration;
 
@@ -17,91 +17,91 @@ use crate::names::{
 pub use crate::share_api::*;
 pub use crate::streams_api::*;
 
-/// Why a request or a part of it was refused. Each is the Kafka error of the same name.
+/// The reason a request, or part of one, was rejected. Each variant is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The log could not take the records. The client is not told the reason, as in Kafka.
-    #[error("the coordinator failed")]
+    /// The records could not be appended to the log. As in Kafka, the cause is not reported to the client.
+    #[error("unexpected coordinator error")]
     UnknownServerError,
     /// The partition is being loaded.
     #[error("the coordinator is loading")]
     CoordinatorLoadInProgress,
-    /// The records could not be committed in time, or one of Ottla's own limits is reached.
+    /// The records were not committed in time, or an Ottla-specific limit was reached.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
     /// Another broker leads the partition.
     #[error("not the coordinator of this group")]
     NotCoordinator,
-    /// Metadata of a commit is longer than `offset.metadata.max.bytes`.
+    /// The commit's metadata is longer than `offset.metadata.max.bytes`.
     #[error("offset metadata is too large")]
     OffsetMetadataTooLarge,
     /// The request's generation is not the group's current one.
-    #[error("not the group's generation")]
+    #[error("the generation does not match the group's current generation")]
     IllegalGeneration,
     /// The protocol type or the protocol names do not match those of the group.
-    #[error("the group has another protocol")]
+    #[error("the member's protocols are incompatible with the group's")]
     InconsistentGroupProtocol,
-    /// The group id is empty where it must not be.
+    /// The group id is empty, and the request requires one.
     #[error("invalid group id")]
     InvalidGroupId,
     /// The group has no such member.
     #[error("unknown member")]
     UnknownMemberId,
-    /// Outside `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    /// The session timeout is outside the range from `group.min.session.timeout.ms` to `group.max.session.timeout.ms`.
     #[error("session timeout out of range")]
     InvalidSessionTimeout,
-    /// The member must join again.
+    /// The member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// The group has members, or is of a kind that must be empty for this.
+    /// The operation requires an empty group.
     #[error("the group is not empty")]
     NonEmptyGroup,
-    /// There is no such group, or it is not a classic one.
+    /// The group does not exist, or has the wrong type for the request.
     #[error("group not found")]
     GroupIdNotFound,
-    /// Join again with the id in the answer (KIP-394).
-    #[error("join again with the member id given")]
+    /// The client must rejoin with the member id in the response (KIP-394).
+    #[error("rejoin with the assigned member id")]
     MemberIdRequired,
     /// The group is full.
     #[error("the group is full")]
     GroupMaxSizeReached,
-    /// Another member took over the static id (KIP-345).
-    #[error("another member has this instance id")]
+    /// Another member has taken over the instance id (KIP-345).
+    #[error("fenced by another member with the same instance id")]
     FencedInstanceId,
     /// A topic's offsets cannot be deleted while members consume it.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
-    /// A producer with the same transactional id and a newer epoch has written.
-    #[error("a newer epoch of the producer has written")]
+    /// A producer with the same transactional id and a newer epoch has written to the partition.
+    #[error("fenced by a newer producer epoch")]
     InvalidProducerEpoch,
     /// A newer transaction coordinator has ended a transaction of this producer.
-    #[error("a newer transaction coordinator has written")]
+    #[error("fenced by a newer transaction coordinator")]
     TransactionCoordinatorFenced,
     /// The producer has no open transaction in this partition.
-    #[error("the producer has no transaction here")]
+    #[error("the producer has no open transaction in this partition")]
     InvalidTxnState,
-    /// A transaction that commits this offset is open.
-    #[error("an open transaction commits this offset")]
+    /// An open transaction has a pending commit for this offset.
+    #[error("an open transaction has a pending commit for this offset")]
     UnstableOffsetCommit,
-    /// The member's epoch is not the current one: it must give up all partitions and join again.
+    /// The member epoch is not the current one: the member must abandon all its partitions and rejoin.
     #[error("the member epoch is fenced")]
     FencedMemberEpoch,
     /// The member's epoch is not valid for the offsets it commits or fetches.
     #[error("the member epoch is stale")]
     StaleMemberEpoch,
-    /// Another member has the static id and has not left.
+    /// The instance id belongs to another member that has not left the group.
     #[error("the instance id is in use")]
     UnreleasedInstanceId,
     /// The subscription's regular expression does not compile.
     #[error("invalid regular expression")]
     InvalidRegularExpression,
     /// The request's version lacks a field that this group needs.
-    #[error("the version is too old for this group")]
+    #[error("the request version is too old for this group")]
     UnsupportedVersion,
 }
 
 impl From<AppendFailure> for GroupError {
-    /// Kafka's mapping of append errors to what group clients understand.
+    /// Maps append errors to errors that group clients understand, as Kafka does.
     fn from(failure: AppendFailure) -> Self {
         match failure {
             AppendFailure::Unavailable => Self::CoordinatorNotAvailable,
@@ -114,22 +114,22 @@ impl From<AppendFailure> for GroupError {
     }
 }
 
-/// Kind of a group, as ListGroups names it.
+/// The group type, as reported by ListGroups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum GroupKind {
-    /// The classic protocol: the group's leader computes the assignment.
+    /// The classic protocol: the group leader computes the assignment.
     Classic,
-    /// KIP-848.
+    /// The consumer rebalance protocol (KIP-848).
     Consumer,
-    /// KIP-932.
+    /// A share group (KIP-932).
     Share,
-    /// KIP-1071.
+    /// A streams group (KIP-1071).
     Streams,
 }
 
 impl GroupKind {
-    /// Kafka's spelling.
+    /// The type's name in Kafka.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -140,97 +140,97 @@ impl GroupKind {
     }
 }
 
-/// One request. The variants carry Kafka's names.
+/// A request to a shard. The variants are named after Kafka's APIs.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Request {
-    /// Enter a group or stay in it.
+    /// Join or rejoin a group.
     JoinGroup(JoinGroup),
-    /// Send the assignment (leader only) and fetch one's own.
+    /// Send the group assignment (leader only) and fetch the member's assignment.
     SyncGroup(SyncGroup),
     /// Keep the session alive.
     Heartbeat(Heartbeat),
-    /// Leave, or remove members.
+    /// Leave the group, or remove members from it.
     LeaveGroup(LeaveGroup),
-    /// Store offsets.
+    /// Commit offsets.
     OffsetCommit(OffsetCommit),
-    /// Store offsets in a transaction.
+    /// Commit offsets in a transaction.
     TxnOffsetCommit(TxnOffsetCommit),
-    /// Apply or discard the offsets stored in a transaction that has ended.
+    /// Apply or discard the pending offsets of a completed transaction.
     EndTransaction(EndTransaction),
-    /// Read offsets of one group.
+    /// Fetch the committed offsets of one group.
     OffsetFetch(OffsetFetch),
-    /// Remove offsets.
+    /// Delete offsets.
     OffsetDelete(OffsetDelete),
     /// Describe classic groups.
     DescribeGroups(Vec<GroupId>),
-    /// List groups of this shard.
+    /// List the groups of this shard.
     ListGroups(ListGroups),
-    /// Remove empty groups and their offsets.
+    /// Delete empty groups and their offsets.
     DeleteGroups(Vec<GroupId>),
-    /// Enter a consumer group, stay in it or leave it.
+    /// Join, stay in or leave a consumer group.
     ConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeat>),
-    /// The same for a member that may not see all topics.
+    /// A consumer group heartbeat from a member that is not authorized for all topics.
     LimitedConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeat>, TopicView),
     /// Describe consumer groups.
     ConsumerGroupDescribe(Vec<GroupId>),
-    /// About a share group.
+    /// A share group request.
     Share(GroupId, ShareRequest),
-    /// About a streams group.
+    /// A streams group request.
     Streams(GroupId, StreamsRequest),
 }
 
-/// One answer, of the same variant as its request.
+/// A shard's response. The variant matches that of the request.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Response {
-    /// To [`Request::JoinGroup`].
+    /// Response to [`Request::JoinGroup`].
     JoinGroup(JoinGroupResponse),
-    /// To [`Request::SyncGroup`].
+    /// Response to [`Request::SyncGroup`].
     SyncGroup(SyncGroupResponse),
-    /// To [`Request::Heartbeat`].
+    /// Response to [`Request::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
-    /// To [`Request::LeaveGroup`].
+    /// Response to [`Request::LeaveGroup`].
     LeaveGroup(LeaveGroupResponse),
-    /// To [`Request::OffsetCommit`] and [`Request::TxnOffsetCommit`].
+    /// Response to [`Request::OffsetCommit`] and [`Request::TxnOffsetCommit`].
     OffsetCommit(Vec<OffsetCommitTopicResult>),
-    /// To [`Request::EndTransaction`].
+    /// Response to [`Request::EndTransaction`].
     EndTransaction(Result<(), GroupError>),
-    /// To [`Request::OffsetFetch`].
+    /// Response to [`Request::OffsetFetch`].
     OffsetFetch(Result<Vec<OffsetFetchTopicResult>, GroupError>),
-    /// To [`Request::OffsetDelete`].
+    /// Response to [`Request::OffsetDelete`].
     OffsetDelete(Result<Vec<OffsetDeleteTopicResult>, GroupError>),
-    /// To [`Request::DescribeGroups`], in its order.
+    /// Response to [`Request::DescribeGroups`], in request order.
     DescribeGroups(Vec<DescribedGroup>),
-    /// To [`Request::ListGroups`].
+    /// Response to [`Request::ListGroups`].
     ListGroups(Result<Vec<ListedGroup>, GroupError>),
-    /// To [`Request::DeleteGroups`], in its order.
+    /// Response to [`Request::DeleteGroups`], in request order.
     DeleteGroups(Vec<(GroupId, Result<(), GroupError>)>),
-    /// To [`Request::ConsumerGroupHeartbeat`].
+    /// Response to [`Request::ConsumerGroupHeartbeat`].
     ConsumerGroupHeartbeat(Result<ConsumerGroupHeartbeatResponse, Refused>),
-    /// To [`Request::ConsumerGroupDescribe`], in its order.
+    /// Response to [`Request::ConsumerGroupDescribe`], in request order.
     ConsumerGroupDescribe(Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)>),
-    /// About a share group.
+    /// Response to [`Request::Share`].
     Share(Result<ShareResponse, Refused>),
-    /// About a streams group.
+    /// Response to [`Request::Streams`].
     Streams(Result<StreamsResponse, Refused>),
 }
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Answer a request. Every token is answered exactly once.
+    /// Send a response. Every token gets exactly one response.
     Reply {
-        /// The request.
+        /// Identifies the request.
         token: Token,
-        /// The answer.
+        /// The response.
         response: Response,
     },
     /// Append this batch to the partition; then call
     /// [`crate::GroupShard::appended`] or [`crate::GroupShard::append_failed`] before anything
     /// else.
     Append {
-        /// Names the append.
+        /// Identifies the append.
         id: AppendId,
         /// The writer of the batch: the coordinator, a transaction, or its marker.
         writer: Writer,
@@ -239,18 +239,18 @@ pub enum Output {
     },
 }
 
-/// Enter a group or stay in it (API key 11).
+/// Joins or rejoins a group (API key 11).
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinGroup {
     /// The group.
     pub group: GroupId,
     /// Empty if the client has no member id yet.
     pub member: MemberId,
-    /// Set for a static member.
+    /// The instance id; set only for a static member.
     pub instance: Option<InstanceId>,
-    /// Client id of the request header; a dynamic member's id begins with it.
+    /// The client id from the request header; used as the prefix of a dynamic member's id.
     pub client_id: String,
-    /// Kafka writes the address as `/127.0.0.1`.
+    /// The client address, in Kafka's format: `/127.0.0.1`.
     pub client_host: String,
     /// Session timeout: the longest time between two heartbeats.
     pub session_timeout: Duration,
@@ -260,95 +260,94 @@ pub struct JoinGroup {
     pub protocol_type: ProtocolType,
     /// Protocols with their metadata, in order of preference.
     pub protocols: Vec<(ProtocolName, Bytes)>,
-    /// Random bytes for the id of a new member.
+    /// Random bytes used to generate a new member's id.
     pub random: Uuid,
-    /// Whether a new member must join a second time, with the id it is given (version 4 and up,
-    /// KIP-394).
+    /// Whether a new member must rejoin with its assigned member id (version 4 and up, KIP-394).
     pub member_id_required: bool,
-    /// Whether the response can tell the leader that no assignment is needed (version 9, KIP-814).
+    /// Whether the response can instruct the leader to skip the assignment (version 9, KIP-814).
     pub skip_assignment: bool,
-    /// The client's reason (version 8, KIP-800).
+    /// The client's reason for joining (version 8, KIP-800).
     pub reason: Option<String>,
 }
 
-/// Answer to a [`JoinGroup`].
+/// Response to a [`JoinGroup`].
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct JoinGroupResponse {
-    /// Why the member was refused.
+    /// The error, if the join was rejected.
     pub error: Option<GroupError>,
-    /// The group's generation; `None` with an error.
+    /// The group's generation; `None` on error.
     pub generation: Option<Generation>,
     /// The group's protocol type (version 7).
     pub protocol_type: Option<ProtocolType>,
-    /// The protocol chosen.
+    /// The selected protocol.
     pub protocol_name: Option<ProtocolName>,
     /// Member id of the leader; empty if there is none.
     pub leader: MemberId,
-    /// Whether the leader should not compute an assignment.
+    /// Whether the leader should skip computing an assignment.
     pub skip_assignment: bool,
-    /// The member's own id.
+    /// The id of the joining member.
     pub member: MemberId,
-    /// For the leader: all members. Empty for the others.
+    /// All members, in the leader's response; empty for followers.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member, as the leader gets it to compute assignments.
+/// A member as sent to the leader, which computes the assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Its metadata for the protocol chosen.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// Send the assignment (leader only) and fetch one's own (API key 14).
+/// Sends the group assignment (leader only) and fetches the member's assignment (API key 14).
 #[derive(Clone, Debug, PartialEq)]
 pub struct SyncGroup {
     /// The group.
     pub group: GroupId,
-    /// Generation of the join; `None` for a negative number.
+    /// The generation from the JoinGroup response; `None` if negative.
     pub generation: Option<Generation>,
     /// The member.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Checked if present (version 5).
+    /// The protocol type; validated if present (version 5).
     pub protocol_type: Option<ProtocolType>,
-    /// Checked if present (version 5).
+    /// The protocol name; validated if present (version 5).
     pub protocol_name: Option<ProtocolName>,
     /// Assignments of all members; only the leader sends them.
     pub assignments: Vec<(MemberId, Bytes)>,
 }
 
-/// Answer to a [`SyncGroup`].
+/// Response to a [`SyncGroup`].
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct SyncGroupResponse {
-    /// Why there is no assignment.
+    /// The error, if the sync failed.
     pub error: Option<GroupError>,
     /// The group's protocol type (version 5).
     pub protocol_type: Option<ProtocolType>,
-    /// The protocol chosen (version 5).
+    /// The selected protocol (version 5).
     pub protocol_name: Option<ProtocolName>,
     /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// Keep the session alive (API key 12).
+/// Keeps a member's session alive (API key 12).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     /// The group.
     pub group: GroupId,
-    /// Generation of the join; `None` for a negative number.
+    /// The generation from the JoinGroup response; `None` if negative.
     pub generation: Option<Generation>,
     /// The member.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
 }
 
-/// Leave, or remove members (API key 13). Versions 0 to 2 hold one member.
+/// Removes members from a group (API key 13). Versions 0 to 2 carry a single member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeaveGroup {
     /// The group.
@@ -360,54 +359,54 @@ pub struct LeaveGroup {
 /// A member to remove.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeavingMember {
-    /// Its id; may be empty if the static id is given.
+    /// The member id; may be empty if the instance id is set.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// The client's reason, for the log (KIP-800).
+    /// The client's reason for leaving, for logging (KIP-800).
     pub reason: Option<String>,
 }
 
-/// Answer to a [`LeaveGroup`].
+/// Response to a [`LeaveGroup`].
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LeaveGroupResponse {
-    /// Why the request failed as a whole.
+    /// The top-level error.
     pub error: Option<GroupError>,
-    /// One for each member, in the request's order.
+    /// One result per member, in request order.
     pub members: Vec<LeftMember>,
 }
 
 /// Result for one member of a [`LeaveGroup`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeftMember {
-    /// As in the request.
+    /// The member id from the request.
     pub member: MemberId,
-    /// As in the request.
+    /// The instance id from the request.
     pub instance: Option<InstanceId>,
-    /// Why the member was not removed.
+    /// The error, if the member was not removed.
     pub error: Option<GroupError>,
 }
 
-/// Store offsets (API key 8).
+/// Commits offsets (API key 8).
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommit {
     /// The group.
     pub group: GroupId,
-    /// `None` for a negative number: the client does not use group management.
+    /// The generation; `None` if negative, meaning that the client does not use group management.
     pub generation: Option<Generation>,
-    /// Empty without group management.
+    /// The member id; empty if the client does not use group management.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Versions 2 to 4: how long to keep the offsets, in place of the broker's setting.
+    /// How long to retain the offsets, overriding the broker's setting (versions 2 to 4).
     pub retention: Option<Duration>,
     /// Whether the client understands `GROUP_ID_NOT_FOUND` in the response (version 9 and up).
     pub knows_group_id_not_found: bool,
-    /// What to store.
+    /// The offsets to commit.
     pub topics: Vec<OffsetCommitTopic>,
 }
 
-/// Store offsets in a transaction (API key 28).
+/// Commits offsets in a transaction (API key 28).
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommit {
     /// The offsets. Older clients send neither member nor generation.
@@ -416,18 +415,18 @@ pub struct TxnOffsetCommit {
     pub producer: TransactionProducer,
 }
 
-/// Offsets of one topic to store.
+/// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitTopic {
-    /// Its name.
+    /// The topic name.
     pub topic: Topic,
-    /// Its id; zero if unknown.
+    /// The topic id; zero if unknown.
     pub topic_id: TopicId,
-    /// Its partitions.
+    /// The offset of each partition.
     pub partitions: Vec<OffsetCommitPartition>,
 }
 
-/// The offset of one partition to store.
+/// The offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitPartition {
     /// The partition.
@@ -436,7 +435,7 @@ pub struct OffsetCommitPartition {
     pub offset: CommittedOffset,
     /// Leader epoch of the last record consumed.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Free text of the client.
+    /// Arbitrary client-supplied metadata.
     pub metadata: String,
 }
 
@@ -447,49 +446,48 @@ pub struct CommittedOffset(pub i64);
 /// Results for the offsets of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitTopicResult {
-    /// As in the request.
+    /// The topic name from the request.
     pub topic: Topic,
-    /// As in the request.
+    /// The topic id from the request.
     pub topic_id: TopicId,
-    /// In the request's order.
+    /// One result per partition, in request order.
     pub partitions: Vec<(PartitionIndex, Result<(), GroupError>)>,
 }
 
-/// Read offsets of one group (API key 9).
+/// Fetches the committed offsets of one group (API key 9).
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetch {
     /// The group.
     pub group: GroupId,
     /// The member that sends the request, if given (version 9); only consumer groups check it.
     pub member: Option<MemberId>,
-    /// Its epoch; `None` for a negative number.
+    /// The member epoch; `None` if negative.
     pub member_epoch: Option<Epoch>,
-    /// `None` for all offsets of the group.
+    /// The partitions to fetch offsets for; `None` fetches all offsets of the group.
     pub topics: Option<Vec<OffsetFetchTopic>>,
-    /// Wait for offsets that are being stored, and refuse partitions with an open transaction
-    /// (KIP-447).
+    /// Wait for in-flight offset commits, and reject partitions with a pending transactional commit (KIP-447).
     pub require_stable: bool,
 }
 
 /// Partitions of one topic whose offsets are fetched.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchTopic {
-    /// Its name.
+    /// The topic name.
     pub topic: Topic,
-    /// Its id; zero if unknown. An offset that was stored for another topic id is not returned.
+    /// The topic id; zero if unknown. An offset committed for a different topic id is not returned.
     pub topic_id: TopicId,
-    /// Its partitions.
+    /// The requested partitions.
     pub partitions: Vec<PartitionIndex>,
 }
 
 /// Offsets of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchTopicResult {
-    /// Its name.
+    /// The topic name.
     pub topic: Topic,
-    /// As in the request; zero if all topics were asked for.
+    /// The topic id from the request; zero if all topics were requested.
     pub topic_id: TopicId,
-    /// In the request's order; `Ok(None)` where nothing is stored.
+    /// One result per partition, in request order; `Ok(None)` if there is no committed offset.
     pub partitions: Vec<(PartitionIndex, Result<Option<OffsetValue>, GroupError>)>,
 }
 
@@ -500,89 +498,89 @@ pub struct OffsetValue {
     pub offset: CommittedOffset,
     /// Leader epoch of the last record consumed.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Free text of the client.
+    /// Arbitrary client-supplied metadata.
     pub metadata: std::sync::Arc<str>,
-    /// When it was stored.
+    /// The commit timestamp.
     pub committed_at: Timestamp,
-    /// When it expires, if the client set a retention time.
+    /// The expiration timestamp, if the client set a retention time.
     pub expires_at: Option<Timestamp>,
-    /// The topic it was stored for; zero in old records.
+    /// The id of the topic that the offset was committed for; zero in old records.
     pub topic_id: TopicId,
 }
 
-/// Remove offsets (API key 47).
+/// Deletes offsets (API key 47).
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetDelete {
     /// The group.
     pub group: GroupId,
-    /// What to remove.
+    /// The partitions whose offsets are to be deleted.
     pub topics: Vec<(Topic, Vec<PartitionIndex>)>,
 }
 
 /// Results for the offsets of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetDeleteTopicResult {
-    /// Its name.
+    /// The topic name.
     pub topic: Topic,
-    /// In the request's order.
+    /// One result per partition, in request order.
     pub partitions: Vec<(PartitionIndex, Result<(), GroupError>)>,
 }
 
-/// A classic group in detail (API key 15).
+/// The description of a classic group (API key 15).
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup {
     /// The group.
     pub group: GroupId,
-    /// Why there are no details. Versions before 6 do not show `GroupIdNotFound`, only the state
-    /// `Dead`.
+    /// The error, if the group could not be described. Versions before 6 report only the state `Dead`, not
+    /// `GroupIdNotFound`.
     pub error: Option<GroupError>,
-    /// Error text for a group that is not found (version 6).
+    /// The error message if the group was not found (version 6).
     pub error_message: Option<String>,
-    /// Kafka's name of the state; empty with most errors.
+    /// The state's name in Kafka; empty for most errors.
     pub state: &'static str,
-    /// Empty if the group has none.
+    /// The protocol type; empty if the group has none.
     pub protocol_type: ProtocolType,
-    /// The protocol chosen; empty unless the group is stable.
+    /// The selected protocol; empty unless the group is stable.
     pub protocol_name: ProtocolName,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<DescribedMember>,
 }
 
-/// A member in detail.
+/// The description of a classic group member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Client id of its JoinGroup request.
+    /// The client id from the member's JoinGroup request.
     pub client_id: String,
-    /// Client address of its JoinGroup request.
+    /// The client address from the member's JoinGroup request.
     pub client_host: String,
-    /// Its metadata for the protocol chosen; empty unless the group is stable.
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// Filters of a list of groups (API key 16). Both ignore case; an empty one matches all groups.
+/// Filters for listing groups (API key 16). Both are case-insensitive; an empty filter matches all groups.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListGroups {
-    /// Names of states.
+    /// The group states to match.
     pub states: Vec<String>,
-    /// Names of kinds.
+    /// The group types to match.
     pub kinds: Vec<String>,
 }
 
-/// One group of a list.
+/// An entry in a ListGroups response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedGroup {
     /// The group.
     pub group: GroupId,
-    /// Empty if the group has none.
+    /// The protocol type; empty if the group has none.
     pub protocol_type: ProtocolType,
-    /// Kafka's name of the state.
+    /// The state's name in Kafka.
     pub state: &'static str,
-    /// Its kind.
+    /// The group type.
     pub kind: GroupKind,
 }

@@ -1,7 +1,6 @@
 //! A classic group: its members, the protocols they support, and its state.
 //!
-//! Each module below handles one request; this file holds the state and the changes that keep its
-//! parts consistent.
+//! Each submodule handles one request type; this file holds the state and the mutations that maintain its invariants.
 
 mod convert;
 mod join;
@@ -34,23 +33,23 @@ pub(crate) struct Member {
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout: Duration,
     pub(crate) session_timeout: Duration,
-    /// In order of preference, each name once.
+    /// The supported protocols in order of preference, without duplicates.
     pub(crate) protocols: Vec<(ProtocolName, Bytes)>,
     pub(crate) assignment: Bytes,
-    /// The member has not been told its id yet, so it cannot send heartbeats.
+    /// Whether the member has yet to receive its member id, and so cannot send heartbeats.
     pub(crate) is_new: bool,
     awaiting_join: Option<Token>,
     pub(crate) awaiting_sync: Option<Token>,
 }
 
 impl Member {
-    /// Metadata for a protocol; empty for one the member does not have.
+    /// The member's metadata for `protocol`; empty if the member does not support it.
     pub(crate) fn metadata(&self, protocol: Option<&ProtocolName>) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| Some(name) == protocol);
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    /// A member as loaded from a record.
+    /// Creates a member from the fields of a record.
     pub(crate) fn loaded(
         id: MemberId,
         instance: Option<InstanceId>,
@@ -74,8 +73,8 @@ impl Member {
         }
     }
 
-    /// Whether the member stays when its session ends. It does while a request of it is parked,
-    /// unless it is new: then only its long first session shows that it is dead.
+    /// Whether the member survives a session timeout. It does while it has a parked request, unless it is new: the long
+    /// initial session timeout is the only way to detect that a new member is dead.
     fn may_be_silent(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
@@ -95,26 +94,26 @@ pub(crate) struct ClassicGroup {
     members: BTreeMap<MemberId, Member>,
     /// Member id of each static member.
     static_members: BTreeMap<InstanceId, MemberId>,
-    /// Member ids that were handed out (KIP-394) and have not joined yet.
+    /// Member ids that were issued (KIP-394) to clients that have not joined yet.
     pending_join: BTreeSet<MemberId>,
-    /// Members that have not yet fetched their assignment of this generation.
+    /// Members that have not yet fetched their assignment for this generation.
     pending_sync: BTreeSet<MemberId>,
-    /// How many members support each protocol; no entry is zero.
+    /// The number of members that support each protocol. Counts are never zero.
     supported: BTreeMap<ProtocolName, usize>,
-    /// Members with a parked join.
+    /// The number of members with a parked JoinGroup request.
     awaiting_join: usize,
-    /// Topics that the members subscribe to; `None` if this is not a group of consumers or cannot
-    /// be read.
+    /// The topics that the members subscribe to; `None` if the members are not consumers or their subscriptions cannot
+    /// be parsed.
     subscribed: Option<BTreeSet<Topic>>,
 }
 
 impl ClassicGroup {
-    /// An empty group.
+    /// Creates an empty group.
     pub(crate) fn new(id: GroupId, now: WallTime) -> Self {
         Self::loaded(id, Some(now))
     }
 
-    /// An empty group as loaded from a record; the caller adds the members.
+    /// Creates an empty group from the fields of a record; the caller adds the members.
     pub(crate) fn loaded(id: GroupId, state_since: Option<WallTime>) -> Self {
         Self {
             id,
@@ -134,35 +133,39 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a client was given a member id for this group, or was a member of it.
+    /// Whether the group has a pending member or has completed a join phase, so that some client knows it exists.
     pub(crate) fn has_answered(&self) -> bool {
         !self.pending_join.is_empty() || Generation::ZERO < self.generation
     }
 
-    /// The state.
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
 
-    /// Changes the state; [`State`] lists the allowed transitions.
+    /// Transitions to `state`; see [`State`] for the allowed transitions.
     pub(crate) fn go_to(&mut self, state: State, now: WallTime) {
-        assert!(self.state.may_become(&state), "{} is {:?}, not {state:?}", self.id, self.state);
+        assert!(
+            self.state.may_become(&state),
+            "invalid state transition of group {} from {:?} to {state:?}",
+            self.id,
+            self.state
+        );
         self.state = state;
         self.state_since = Some(now);
     }
 
-    /// Makes a group that was loaded with members stable.
+    /// Marks a group that was loaded with members as stable.
     pub(crate) fn loaded_stable(&mut self) {
-        assert!(!self.members.is_empty(), "a stable group has members");
+        assert!(!self.members.is_empty(), "a stable group must have members");
         self.state = State::Stable;
     }
 
-    /// All members, by id.
+    /// All members, sorted by id.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.values()
     }
 
-    /// One member.
+    /// Looks up a member by id.
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
@@ -174,45 +177,45 @@ impl ClassicGroup {
             && self.pending_join.is_empty()
     }
 
-    /// Whether it has no members, so that a group of another kind may take its place.
+    /// Whether the group has no members, so that a group of another type may replace it.
     pub(crate) fn is_vacant(&self) -> bool {
         matches!(self.state, State::Empty)
     }
 
-    /// Whether there are clients that were given a member id and have not joined yet.
+    /// Whether any client was issued a member id and has not joined yet.
     pub(crate) fn has_pending_joins(&self) -> bool {
         !self.pending_join.is_empty()
     }
 
-    /// Whether a member holds this static id.
+    /// Whether a member has this instance id.
     pub(crate) fn has_instance(&self, instance: &InstanceId) -> bool {
         self.static_members.contains_key(instance)
     }
 
-    /// Ids that have a session: all members, and clients that have not joined yet.
+    /// The ids with an active session: all members and pending members.
     pub(crate) fn watched(&self) -> Vec<MemberId> {
         self.members.keys().chain(&self.pending_join).cloned().collect()
     }
 
-    /// Forgets the member ids that were handed out and not used.
+    /// Discards the member ids that were issued but never used.
     pub(crate) fn forget_pending(&mut self) {
         self.pending_join.clear();
     }
 
-    /// Starts the sessions of all members, after loading.
+    /// Starts the session timers of all members after loading.
     pub(crate) fn start_all_sessions(&self, fx: &mut Effects, now: Now) {
         for member in self.members.values() {
             fx.start_session(now, &self.id, &member.id, member.session_timeout);
         }
     }
 
-    /// Whether the members are consumers, whose subscriptions can be read.
+    /// Whether the protocol type is `consumer`, so that subscriptions can be parsed.
     pub(crate) fn is_of_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(subscription::CONSUMER)
     }
 
-    /// Whether members consume the topic. If the subscriptions of a group of consumers cannot be
-    /// read, it counts as subscribed to all topics.
+    /// Whether any member subscribes to the topic. If the consumers' subscriptions cannot be parsed, the group is
+    /// treated as subscribed to all topics.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -220,18 +223,17 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the members' subscriptions are known; without them [`Self::is_subscribed_to`]
-    /// guesses.
+    /// Whether the members' subscriptions are known; if not, [`Self::is_subscribed_to`] is conservative.
     pub(crate) fn knows_subscription(&self) -> bool {
         self.subscribed.is_some()
     }
 
-    /// Longest rebalance timeout of a member.
+    /// The longest rebalance timeout among the members.
     pub(crate) fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }
 
-    /// Refuses an unknown member, and one whose static id another member has taken over.
+    /// Rejects a member that is unknown or was fenced by another member with the same instance id.
     pub(crate) fn check_member(
         &self,
         member: &MemberId,
@@ -252,24 +254,33 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
         }
-        assert!(self.protocol_type.as_ref() == Some(protocol_type), "one protocol type");
+        assert!(
+            self.protocol_type.as_ref() == Some(protocol_type),
+            "all members must have the same protocol type"
+        );
         if let Some(instance) = &member.instance {
             let before = self.static_members.insert(instance.clone(), member.id.clone());
-            assert!(before.is_none(), "a static id has one holder");
+            assert!(before.is_none(), "instance ids must be unique");
         }
         self.leader.get_or_insert_with(|| member.id.clone());
         self.pending_join.remove(&member.id);
         self.awaiting_join += usize::from(member.awaiting_join.is_some());
         self.count_protocols(&member.protocols, true);
         let before = self.members.insert(member.id.clone(), member);
-        assert!(before.is_none(), "a member joins once");
+        assert!(before.is_none(), "member ids must be unique");
     }
 
-    /// Removes a member or a pending member. Its parked requests must have been answered.
+    /// Removes a member or a pending member. Its parked requests must already be completed.
     pub(crate) fn remove(&mut self, id: &MemberId) {
         if let Some(member) = self.members.remove(id) {
-            assert!(member.awaiting_join.is_none(), "a parked join is answered first");
-            assert!(member.awaiting_sync.is_none(), "a parked sync is answered first");
+            assert!(
+                member.awaiting_join.is_none(),
+                "a parked join must be completed before the member is removed"
+            );
+            assert!(
+                member.awaiting_sync.is_none(),
+                "a parked sync must be completed before the member is removed"
+            );
             self.count_protocols(&member.protocols, false);
             if let Some(instance) = &member.instance {
                 self.static_members.remove(instance);
@@ -283,10 +294,10 @@ impl ClassicGroup {
         self.check();
     }
 
-    /// Parks a join. If the member has one parked already (its client has retried), that one is
-    /// answered.
+    /// Parks a JoinGroup request. If the member already has one parked (the client retried), the earlier request is
+    /// rejected.
     fn park_join(&mut self, fx: &mut Effects, id: &MemberId, token: Token) {
-        let member = self.members.get_mut(id).expect("a member parks its join");
+        let member = self.members.get_mut(id).expect("the joining member must exist");
         match member.awaiting_join.replace(token) {
             Some(earlier) => fx.refuse_join(earlier, id, GroupError::RebalanceInProgress),
             None => self.awaiting_join += 1,
@@ -294,28 +305,28 @@ impl ClassicGroup {
         self.check();
     }
 
-    /// Answers a parked join, if there is one.
+    /// Responds to the member's parked JoinGroup request, if any.
     fn answer_join(
         &mut self,
         fx: &mut Effects,
         id: &MemberId,
         response: impl FnOnce() -> JoinGroupResponse,
     ) {
-        let member = self.members.get_mut(id).expect("a member has joined");
+        let member = self.members.get_mut(id).expect("the member must exist");
         if let Some(token) = member.awaiting_join.take() {
             self.awaiting_join -= 1;
             fx.reply(token, Response::JoinGroup(response()));
         }
     }
 
-    /// Answers a parked sync; returns whether there was one.
+    /// Responds to the member's parked SyncGroup request; returns whether there was one.
     fn answer_sync(
         &mut self,
         fx: &mut Effects,
         id: &MemberId,
         response: SyncGroupResponse,
     ) -> bool {
-        let member = self.members.get_mut(id).expect("a member has joined");
+        let member = self.members.get_mut(id).expect("the member must exist");
         let token = member.awaiting_sync.take();
         if let Some(token) = token {
             fx.reply(token, Response::SyncGroup(response));
@@ -323,7 +334,7 @@ impl ClassicGroup {
         token.is_some()
     }
 
-    /// Refuses all parked requests of a member.
+    /// Rejects all parked requests of a member.
     pub(crate) fn refuse_parked(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
         self.answer_join(fx, id, || JoinGroupResponse {
             error: Some(error),
@@ -333,12 +344,12 @@ impl ClassicGroup {
         self.answer_sync(fx, id, refused);
     }
 
-    /// Refuses the parked requests of all members, because the group is being removed.
+    /// Rejects the parked requests of all members, because the group is being removed.
     pub(crate) fn refuse_all_parked(&mut self, fx: &mut Effects, error: GroupError) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.refuse_parked(fx, &id, error);
         }
-        assert!(self.awaiting_join == 0, "no join is parked any more");
+        assert!(self.awaiting_join == 0, "no join may remain parked");
     }
 
     /// The member that parked this join, if any.
@@ -347,8 +358,8 @@ impl ClassicGroup {
         members.find(|member| member.awaiting_join == Some(token)).map(|member| member.id.clone())
     }
 
-    /// The protocol that most members prefer, of those that all members support; the leader's
-    /// preference decides a tie. (Kafka's tie depends on the order of a hash table.)
+    /// Selects the protocol with the most votes among those that all members support. The leader's preference breaks
+    /// ties. (In Kafka, ties depend on hash table order.)
     fn select_protocol(&self) -> Option<ProtocolName> {
         let everyone = self.members.len();
         let candidate = |name: &ProtocolName| self.supported.get(name) == Some(&everyone);
@@ -386,7 +397,7 @@ impl ClassicGroup {
             if more {
                 *count += 1;
             } else {
-                assert!(0 < *count, "a protocol was counted");
+                assert!(0 < *count, "a protocol's support count must not go negative");
                 *count -= 1;
             }
             if *count == 0 {
@@ -413,7 +424,7 @@ impl ClassicGroup {
         self.subscribed = Some(topics);
     }
 
-    /// All members, as the leader gets them.
+    /// The member list for the leader's JoinGroup response.
     fn roster(&self) -> Vec<JoinedMember> {
         let member = |member: &Member| JoinedMember {
             member: member.id.clone(),
@@ -429,14 +440,23 @@ impl ClassicGroup {
         self.members.values().map(member).collect()
     }
 
-    /// Asserts that the parts of the state agree.
+    /// Asserts the group's invariants.
     fn check(&self) {
-        assert!(self.awaiting_join <= self.members.len(), "only members park joins");
-        assert!(self.static_members.len() <= self.members.len(), "a static id has a member");
-        assert!(self.pending_sync.len() <= self.members.len(), "only members sync");
+        assert!(
+            self.awaiting_join <= self.members.len(),
+            "there cannot be more parked joins than members"
+        );
+        assert!(
+            self.static_members.len() <= self.members.len(),
+            "every instance id must map to a member"
+        );
+        assert!(
+            self.pending_sync.len() <= self.members.len(),
+            "there cannot be more pending syncs than members"
+        );
         assert!(
             self.leader.is_some() || self.members.is_empty(),
-            "a group with members has a leader"
+            "a non-empty group must have a leader"
         );
     }
 }

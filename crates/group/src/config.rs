@@ -1,4 +1,4 @@
-//! Settings of group coordinators. Values only; crate `config` parses the keys.
+//! Group coordinator configuration. This module holds only the values; the `config` crate parses the keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::consumer::assignor::Assignor;
 use crate::names::GroupId;
 
-/// Settings of the coordinators of one broker. The doc of each field names its Kafka key.
+/// The configuration of a broker's group coordinators. Each field documents its Kafka config key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupConfig {
@@ -17,19 +17,19 @@ pub struct GroupConfig {
     pub session_timeout_max: Duration,
     /// `group.initial.rebalance.delay.ms`: how long a new group waits for more members.
     pub initial_rebalance_delay: Duration,
-    /// `group.max.size`: members of one classic group.
+    /// `group.max.size`: the maximum number of members in a classic group.
     pub group_size_max: usize,
-    /// How long a new member that does not know its id yet may wait in a rebalance (fixed at five
-    /// minutes in Kafka, not a key).
+    /// How long a new member that has not received its id may wait in a rebalance. Kafka fixes this at five minutes and
+    /// has no config key for it.
     pub new_member_join_timeout: Duration,
-    /// `group.consumer.max.size`: members of one consumer group.
+    /// `group.consumer.max.size`: the maximum number of members in a consumer group.
     pub consumer_group_size_max: usize,
     /// `group.consumer.session.timeout.ms`, `group.consumer.heartbeat.interval.ms` and
     /// `group.consumer.assignment.interval.ms`.
     pub consumer: ConsumerTimes,
-    /// Times that are set for single groups, already clamped to the broker's limits.
+    /// Per-group overrides of `consumer`, already clamped to the broker's limits.
     pub consumer_of_group: Arc<BTreeMap<GroupId, ConsumerTimes>>,
-    /// First entry of `group.consumer.assignors`: used if no member of a group names one.
+    /// The first entry of `group.consumer.assignors`; used if no member of a group specifies an assignor.
     pub consumer_assignor: Assignor,
     /// `group.consumer.migration.policy`.
     pub consumer_migration: MigrationPolicy,
@@ -37,51 +37,51 @@ pub struct GroupConfig {
     pub consumer_regex_refresh_interval: Duration,
     /// `group.share.max.size`.
     pub share_group_size_max: usize,
-    /// Times of share groups.
+    /// Default timeouts and intervals for share groups.
     pub share: ConsumerTimes,
-    /// Those of share groups that have their own.
+    /// Per-group overrides of `share`.
     pub share_of_group: Arc<BTreeMap<GroupId, ConsumerTimes>>,
-    /// `group.share.initialize.retry.interval.ms`: work for share coordinators is handed out again after this time.
+    /// `group.share.initialize.retry.interval.ms`: how long to wait before retrying share state initialization.
     pub share_initialize_retry_interval: Duration,
     /// `group.streams.max.size`.
     pub streams_group_size_max: usize,
-    /// Settings of streams groups.
+    /// Default settings for streams groups.
     pub streams: StreamsSettings,
-    /// Those of streams groups that have their own.
+    /// Per-group overrides of `streams`.
     pub streams_of_group: Arc<BTreeMap<GroupId, StreamsSettings>>,
-    /// `offset.metadata.max.bytes`. Compared with the number of UTF-16 units, as in Kafka.
+    /// `offset.metadata.max.bytes`. Measured in UTF-16 code units, as in Kafka.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,
-    /// `offsets.commit.timeout.ms`: how long an answer waits for its records to be committed.
+    /// `offsets.commit.timeout.ms`: how long a response waits for its records to be committed.
     pub commit_timeout: Duration,
-    /// Records of several requests share an append until it has this many bytes; the records of
-    /// one request are never divided, so an append may be larger.
+    /// Records from several requests are batched into one append until it reaches this many bytes. One request's
+    /// records are never split, so an append may be larger.
     pub append_bytes_target: usize,
-    /// Most groups in one partition of `__consumer_offsets`. Not in Kafka, which has no limit.
+    /// The maximum number of groups per `__consumer_offsets` partition. Kafka has no such limit.
     pub groups_max: usize,
-    /// Most member ids of one group that were handed out and not used yet. Not in Kafka, which has
-    /// no limit; each takes memory for a session timeout.
+    /// The maximum number of pending member ids (issued but not yet used) per group. Each occupies memory until its
+    /// session times out. Kafka has no such limit.
     pub pending_members_max: usize,
 }
 
-/// Which way a group with members may change between the classic and the consumer protocol.
+/// The directions in which a non-empty group may migrate between the classic and consumer protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// No change of protocol.
+    /// No migration.
     Disabled,
     /// From classic to consumer.
     Upgrade,
     /// From consumer to classic.
     Downgrade,
-    /// Both.
+    /// Both upgrade and downgrade.
     Bidirectional,
 }
 
 impl MigrationPolicy {
-    /// The policy with Kafka's name, in upper or lower case.
+    /// Looks up a policy by its Kafka name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         let all = [
             ("disabled", Self::Disabled),
@@ -101,14 +101,14 @@ impl MigrationPolicy {
     }
 }
 
-/// Times of a consumer group.
+/// The timeouts and intervals of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerTimes {
     /// Session timeout.
     pub session_timeout: Duration,
     /// Interval at which members send heartbeats.
     pub heartbeat_interval: Duration,
-    /// Shortest time between two target assignments.
+    /// The minimum time between two target assignment computations.
     pub assignment_interval: Duration,
 }
 
@@ -126,13 +126,13 @@ impl Default for ConsumerTimes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSettings {
-    /// Its times.
+    /// The group's timeouts and intervals.
     pub times: ConsumerTimes,
     /// `streams.initial.rebalance.delay.ms`: how long an empty group waits for more members.
     pub initial_delay: Duration,
     /// `streams.num.standby.replicas`.
     pub standbys: usize,
-    /// `streams.num.warmup.replicas`: most warm-up tasks at a time; with 0 tasks move at once.
+    /// `streams.num.warmup.replicas`: the maximum number of concurrent warm-up tasks. With 0, tasks move immediately.
     pub warmups: usize,
     /// `streams.acceptable.recovery.lag`.
     pub recovery_lag: i64,

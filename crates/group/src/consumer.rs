@@ -1,8 +1,8 @@
 //! A consumer group (KIP-848): its members, their target assignment and their current assignment.
 //!
-//! The state is the sum of its records. Every change goes through [`ConsumerGroup::apply`], both
-//! when a request makes it and when the log is loaded, and can be undone until its record is
-//! committed. The modules below handle the members' requests.
+//! The state is derived entirely from the group's records. Every change goes through [`ConsumerGroup::apply`], whether
+//! it comes from a request or from log replay, and can be undone until its record is committed. The submodules handle
+//! member requests.
 
 pub(crate) mod assignor;
 mod classic;
@@ -34,16 +34,16 @@ pub(crate) use heartbeat::{Edit, check_beat};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Resolved {
     pub(crate) topics: BTreeSet<Topic>,
-    /// Version of the metadata that was searched.
+    /// The metadata version that the expression was resolved against.
     pub(crate) version: i64,
-    /// When it was searched, in milliseconds of the wall clock.
+    /// When the expression was resolved, in wall-clock milliseconds.
     pub(crate) at: i64,
 }
 
-/// One change of a group; each is written as one record.
+/// A change to a group; each is written as one record.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
-    /// Epoch of the group, and the hash of its topics' metadata.
+    /// The group epoch and the metadata hash of the subscribed topics.
     Epoch(Epoch, i64),
     /// A member's subscription; `None` removes it.
     Subscription(MemberId, Option<Subscription>),
@@ -61,7 +61,7 @@ pub(crate) enum Change {
     End,
 }
 
-/// The value that a change has replaced.
+/// The previous value, needed to undo a change.
 #[derive(Debug)]
 pub(crate) enum Undo {
     Epoch(Epoch, i64),
@@ -72,11 +72,11 @@ pub(crate) enum Undo {
     OldMetadata(bool),
 }
 
-/// How many subscriptions name a topic.
+/// The number of subscriptions that include a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Wanted {
     by_name: usize,
-    /// Regular expressions that match it.
+    /// The number of regular expressions that match the topic.
     by_regex: usize,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct ConsumerGroup {
     pub(crate) epoch: Epoch,
     hash: i64,
     target_epoch: Epoch,
-    /// When the target was computed, in milliseconds of the wall clock; 0 if never.
+    /// When the target assignment was computed, in wall-clock milliseconds; 0 if never.
     target_at: i64,
     members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Arc<Partitions>>,
@@ -101,16 +101,16 @@ pub(crate) struct ConsumerGroup {
     /// Member epoch of the current owner of each partition, also while the owner is revoking it.
     held: HashMap<TopicId, PartitionMap<Epoch>>,
     old_metadata: bool,
-    /// Until when, and for which group epoch, the topics' metadata need not be compared again.
+    /// The deadline and group epoch up to which the topic metadata needs no refresh.
     fresh: Option<(MonoTime, Epoch)>,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
-    /// What the member sees who caused that.
+    /// The topics visible to the member that triggered the regex resolution.
     view: TopicView,
 }
 
 impl ConsumerGroup {
-    /// An empty group.
+    /// Creates an empty group.
     pub(crate) fn new(id: GroupId) -> Self {
         Self {
             id,
@@ -133,7 +133,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Makes a change; returns what is needed to undo it.
+    /// Applies a change and returns the state needed to undo it.
     pub(crate) fn apply(&mut self, change: Change) -> Option<Undo> {
         Some(match change {
             Change::Epoch(epoch, hash) => {
@@ -183,7 +183,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Undoes the newest change that was not undone yet.
+    /// Undoes the most recent change that has not been undone yet.
     pub(crate) fn undo(&mut self, undo: Undo) {
         match undo {
             Undo::Epoch(epoch, hash) => (self.epoch, self.hash) = (epoch, hash),
@@ -223,7 +223,7 @@ impl ConsumerGroup {
                 self.statics.insert(instance.clone(), id.clone());
             }
         }
-        assert!(self.statics.len() <= self.members.len(), "a static id has a member");
+        assert!(self.statics.len() <= self.members.len(), "every instance id must map to a member");
     }
 
     fn count_subscription(&mut self, subscription: &Subscription, more: bool) {
@@ -241,7 +241,7 @@ impl ConsumerGroup {
     fn count_wanted(&mut self, topic: &Topic, more: bool, part: fn(&mut Wanted) -> &mut usize) {
         let wanted = self.wanted.entry(topic.clone()).or_default();
         let part = part(wanted);
-        assert!(more || 0 < *part, "counts are not negative");
+        assert!(more || 0 < *part, "a subscription count must not go negative");
         *part = if more { *part + 1 } else { *part - 1 };
         if *wanted == Wanted::default() {
             self.wanted.remove(topic);
@@ -268,7 +268,7 @@ impl ConsumerGroup {
             let mut gone = partitions.keys().peekable();
             held.retain(|index, since| {
                 while gone.next_if(|gone| *gone < index).is_some() {}
-                // Another member may own it in a later epoch: a compacted log has such states.
+                // Another member may own the partition in a later epoch; this can occur when replaying a compacted log.
                 gone.peek() != Some(&index) || since != current.epoch
             });
             if held.is_empty() {
@@ -284,7 +284,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Rebuilds the owners of partitions from the members after loading.
+    /// Rebuilds partition ownership from the members' assignments after loading.
     pub(crate) fn loaded(&mut self) {
         self.held.clear();
         let all: Vec<Arc<Current>> =
@@ -294,43 +294,43 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the target assignment is older than the group's epoch.
+    /// Whether the target assignment is older than the group epoch.
     pub(crate) fn is_stale(&self) -> bool {
         self.target_epoch < self.epoch
     }
 
-    /// All members, by id.
+    /// All members, sorted by id.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }
 
-    /// One member.
+    /// Looks up a member by id.
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
 
-    /// The member with a static id.
+    /// Looks up a static member by instance id.
     pub(crate) fn holder(&self, instance: &InstanceId) -> Option<(&MemberId, &Member)> {
         let id = self.statics.get(instance)?;
         self.members.get_key_value(id)
     }
 
-    /// Whether it has no members.
+    /// Whether the group has no members.
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether members consume the topic.
+    /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.wanted.contains_key(topic)
     }
 
-    /// Makes the next heartbeat compare the topics' metadata again.
+    /// Forces a topic metadata refresh on the next heartbeat.
     pub(crate) fn topics_changed(&mut self) {
         self.fresh = None;
     }
 
-    /// Kafka's name of the state.
+    /// The state's name in Kafka.
     pub(crate) fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
@@ -343,7 +343,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Tombstones of all records of the group, in Kafka's order.
+    /// Tombstones for all of the group's records, in Kafka's order.
     pub(crate) fn tombstones(&self) -> Vec<crate::api::Record> {
         let mut changes: Vec<Change> = Vec::new();
         let ids = || self.members.keys().cloned();
@@ -365,7 +365,7 @@ fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, more: bool) {
             *count -= 1;
             *count
         });
-        assert!(left.is_some(), "a count does not go below 0");
+        assert!(left.is_some(), "a count must not go negative");
         if left == Some(0) {
             counts.remove(key);
         }

@@ -1,4 +1,4 @@
-//! Requests about consumer groups (KIP-848), and their responses.
+//! Consumer group requests and responses (KIP-848).
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,57 +10,56 @@ pub use crate::consumer::Refused;
 pub use crate::consumer::assignor::Assignor;
 use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
-/// Purpose of a heartbeat; on the wire it is encoded in the member epoch.
+/// The purpose of a heartbeat. On the wire it is encoded in the member epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beat {
-    /// Enter the group, or enter it again (epoch 0).
+    /// Join or rejoin the group (epoch 0).
     Join,
-    /// Stay in this epoch.
+    /// Stay in the group; carries the current member epoch.
     Stay(Epoch),
     /// Leave (epoch -1).
     Leave,
-    /// Leave for a time: only for static members (epoch -2).
+    /// Leave temporarily; only for static members (epoch -2).
     LeaveForNow,
 }
 
-/// Heartbeat of a member of a consumer group, with what has changed (API key 68). `None` means
-/// unchanged.
+/// A heartbeat from a consumer group member (API key 68). Fields that are `None` are unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroupHeartbeat {
     /// The group.
     pub group: GroupId,
-    /// Never empty: the caller gives a new member its id first.
+    /// The member id. Never empty: the caller generates the id of a new member.
     pub member: MemberId,
     /// Purpose of the heartbeat.
     pub beat: Beat,
-    /// Set for a static member.
+    /// The instance id; set only for a static member.
     pub instance: Option<InstanceId>,
-    /// Rack of the client.
+    /// The client's rack.
     pub rack: Option<String>,
-    /// How long the member may take to give up partitions.
+    /// How long the member may take to revoke partitions.
     pub rebalance_timeout: Option<Duration>,
-    /// Topics by name.
+    /// The subscribed topic names.
     pub topics: Option<Vec<Topic>>,
-    /// Topics by regular expression; empty for none.
+    /// The subscription regex; empty for none.
     pub regex: Option<String>,
-    /// The assignor that it prefers.
+    /// The member's preferred assignor.
     pub assignor: Option<Assignor>,
     /// Partitions that the member owns.
     pub owned: Option<Vec<(TopicId, Vec<PartitionIndex>)>>,
-    /// Client id of the request header.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Kafka writes the address as `/127.0.0.1`.
+    /// The client address, in Kafka's format: `/127.0.0.1`.
     pub client_host: String,
 }
 
-/// The topics that a member may see. Regular expressions find no others.
+/// The topics that a member is authorized to see. Regular expressions match only these topics.
 #[derive(Clone, Default)]
 pub struct TopicView(Option<Arc<Sees>>);
 
 type Sees = dyn Fn(&str) -> bool + Send + Sync;
 
 impl TopicView {
-    /// Only those for which `sees` is true. Without an own view a member sees all.
+    /// Creates a view of the topics for which `sees` returns true. The default view includes all topics.
     pub fn new(sees: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(sees)))
     }
@@ -77,7 +76,7 @@ impl fmt::Debug for TopicView {
     }
 }
 
-/// Views are equal if they are the same one.
+/// Views are compared by identity.
 impl PartialEq for TopicView {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -88,70 +87,70 @@ impl PartialEq for TopicView {
     }
 }
 
-/// Answer to a [`ConsumerGroupHeartbeat`].
+/// Response to a [`ConsumerGroupHeartbeat`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroupHeartbeatResponse {
     /// The member.
     pub member: MemberId,
-    /// Its epoch from now on.
+    /// The new member epoch.
     pub epoch: Epoch,
-    /// When the next heartbeat is expected; `None` for a member that leaves.
+    /// The heartbeat interval; `None` for a leaving member.
     pub interval: Option<Duration>,
-    /// The partitions it should own; `None` if unchanged.
+    /// The partitions assigned to the member; `None` if unchanged.
     pub assignment: Option<Vec<(TopicId, Vec<PartitionIndex>)>>,
 }
 
-/// A consumer group in detail (API key 69).
+/// The description of a consumer group (API key 69).
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedConsumerGroup {
     /// The group.
     pub group: GroupId,
-    /// Kafka's name of the state.
+    /// The state's name in Kafka.
     pub state: &'static str,
-    /// Epoch of the group.
+    /// The group epoch.
     pub epoch: Epoch,
-    /// Epoch of its target assignment.
+    /// The epoch of the target assignment.
     pub assignment_epoch: Epoch,
     /// Name of the assignor that most members prefer.
     pub assignor: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<ConsumerMember>,
 }
 
-/// A member of a consumer group in detail.
+/// The description of a consumer group member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerMember {
-    /// Its id.
+    /// The member id.
     pub member: MemberId,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Rack of the client.
+    /// The client's rack.
     pub rack: Option<String>,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: Epoch,
-    /// Client id of its last heartbeat.
+    /// The client id from the member's last heartbeat.
     pub client_id: String,
-    /// Address of its last heartbeat.
+    /// The client address from the member's last heartbeat.
     pub client_host: String,
-    /// Topics that it subscribes to by name.
+    /// The subscribed topic names.
     pub topics: Vec<Topic>,
-    /// Its regular expression.
+    /// The subscription regex.
     pub regex: Option<String>,
-    /// Partitions that it owns, including those that it is giving up.
+    /// The partitions that the member owns, including those pending revocation.
     pub assignment: Vec<ConsumerAssignment>,
-    /// Its target assignment.
+    /// The member's target assignment.
     pub target: Vec<ConsumerAssignment>,
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
 }
 
 /// Partitions of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerAssignment {
-    /// Its id.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub topic: Topic,
-    /// Its partitions, in order.
+    /// The partitions, in ascending order.
     pub partitions: Vec<PartitionIndex>,
 }

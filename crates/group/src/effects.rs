@@ -13,7 +13,7 @@ use crate::names::{GroupId, MemberId, Now, Token};
 use crate::stats::Counters;
 use crate::timers::{Timer, TimerKey, Timers};
 
-/// What a group needs besides its own state.
+/// The shard-wide state that groups use: configuration, timers, outputs and metrics.
 #[derive(Debug)]
 pub(crate) struct Effects {
     pub(crate) config: GroupConfig,
@@ -40,30 +40,30 @@ impl Effects {
         }
     }
 
-    /// Sends a response at once.
+    /// Sends a response immediately.
     pub(crate) fn reply(&mut self, token: Token, response: Response) {
         self.replies.push_back((token, response));
     }
 
-    /// Refuses a join.
+    /// Rejects a join.
     pub(crate) fn refuse_join(&mut self, token: Token, member: &MemberId, error: GroupError) {
         let member = member.clone();
         let response = JoinGroupResponse { error: Some(error), member, ..Default::default() };
         self.reply(token, Response::JoinGroup(response));
     }
 
-    /// Refuses a sync.
+    /// Rejects a sync.
     pub(crate) fn refuse_sync(&mut self, token: Token, error: GroupError) {
         let response = SyncGroupResponse { error: Some(error), ..Default::default() };
         self.reply(token, Response::SyncGroup(response));
     }
 
-    /// Queues an append; `done` runs when it is committed or has failed.
+    /// Queues an append; `done` runs when the append is committed or has failed.
     pub(crate) fn append(&mut self, records: Vec<Record>, ops: Vec<Op>, done: Vec<Done>) {
         self.append_as(Writer::Coordinator, records, ops, done);
     }
 
-    /// As [`Self::append`], for records of a transaction or its marker.
+    /// Like [`Self::append`], for transactional records or a transaction marker.
     pub(crate) fn append_as(
         &mut self,
         writer: Writer,
@@ -75,7 +75,7 @@ impl Effects {
         self.journal.push(writer, records, ops, done, target);
     }
 
-    /// (Re)starts the session of a member.
+    /// Starts or restarts a member's session timer.
     pub(crate) fn start_session(
         &mut self,
         now: Now,
@@ -87,7 +87,7 @@ impl Effects {
         self.timers.schedule(now.mono.after(timeout), timer);
     }
 
-    /// Ends the session of a member.
+    /// Cancels a member's session timer.
     pub(crate) fn end_session(&mut self, group: &GroupId, member: &MemberId) {
         self.timers.cancel(&TimerKey::Session(group.clone(), member.clone()));
     }

@@ -1,5 +1,5 @@
-//! The consumers' own protocol inside classic requests: subscriptions and assignments. The
-//! coordinator reads and writes them only for groups that have members of both protocols (KIP-848).
+//! The consumer protocol embedded in classic requests: subscriptions and assignments. The coordinator parses and writes
+//! them only for groups with members of both protocols (KIP-848).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};
@@ -7,7 +7,7 @@ use ottla_types::PartitionIndex;
 
 use crate::names::Topic;
 
-/// Newest version with fields that a coordinator uses; later ones only append fields.
+/// The newest version with fields that the coordinator uses; later versions only append fields.
 const VERSION_MAX: i16 = 3;
 
 /// Partitions of one topic.
@@ -17,7 +17,7 @@ pub(crate) type TopicPartitions = (Topic, Vec<PartitionIndex>);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConsumerSubscription {
     pub(crate) topics: Vec<Topic>,
-    /// Partitions that it owns.
+    /// The partitions that the consumer owns.
     pub(crate) owned: Vec<TopicPartitions>,
     pub(crate) rack: Option<String>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct ConsumerSubscription {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConsumerAssignment {
     pub(crate) partitions: Vec<TopicPartitions>,
-    /// Whether a client-side assignor has added data of its own.
+    /// Whether a client-side assignor has added user data.
     pub(crate) has_user_data: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn assignment(bytes: &Bytes) -> Option<ConsumerAssignment> {
     Some(ConsumerAssignment { partitions, has_user_data })
 }
 
-/// Writes an assignment, in the version of the member's metadata.
+/// Encodes an assignment with the same version as the member's metadata.
 pub(crate) fn write_assignment(partitions: &[TopicPartitions], metadata: &Bytes) -> Bytes {
     let mut reader = Reader::new(metadata.clone());
     let version = read_version(&mut reader).unwrap_or_default();
@@ -55,7 +55,7 @@ pub(crate) fn write_assignment(partitions: &[TopicPartitions], metadata: &Bytes)
     bytes.put_i16(version);
     bytes.put_u32(count(partitions.len()));
     for (topic, partitions) in partitions {
-        // Names of existing topics fit in 16 bits of length.
+        // The length of an existing topic's name always fits in 16 bits.
         bytes.put_u16(u16::try_from(topic.len()).unwrap_or_default());
         bytes.put_slice(topic.as_bytes());
         bytes.put_u32(count(partitions.len()));
@@ -80,7 +80,7 @@ fn read_subscription(
     reader: &mut Reader,
     version: i16,
 ) -> Result<ConsumerSubscription, DecodeError> {
-    // A name takes at least the two bytes of its length.
+    // Each name takes at least two bytes, for its length prefix.
     let len = reader.array_len("topics", 2)?;
     let mut read = ConsumerSubscription::default();
     for _ in 0..len {
@@ -100,7 +100,7 @@ fn read_subscription(
 }
 
 fn read_partitions(reader: &mut Reader) -> Result<Vec<TopicPartitions>, DecodeError> {
-    // A topic takes at least the length of its name and the count of its partitions.
+    // Each topic takes at least six bytes: the name length and the partition count.
     let len = reader.array_len("topics", 6)?;
     let mut all = Vec::with_capacity(len);
     for _ in 0..len {

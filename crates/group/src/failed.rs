@@ -1,4 +1,4 @@
-//! Error responses to each request, as Kafka forms them.
+//! Error responses for each request type, matching Kafka's.
 
 use crate::api::{
     DescribedGroup, GroupError, JoinGroupResponse, LeaveGroupResponse, OffsetCommitTopicResult,
@@ -7,19 +7,18 @@ use crate::api::{
 use crate::names::{GroupId, ProtocolName, ProtocolType};
 
 impl Request {
-    /// The response to a request that is refused as a whole, for callers without a shard.
+    /// Builds the response that rejects the entire request, for callers without a shard.
     pub fn refuse(self, error: GroupError) -> Response {
         refuse(self, error)
     }
 }
 
-/// The response to a request that is refused as a whole.
+/// Builds the response that rejects the entire request.
 pub(crate) fn refuse(request: Request, error: GroupError) -> Response {
     match request {
         Request::JoinGroup(_) => Response::JoinGroup(join(error)),
         Request::SyncGroup(_) => Response::SyncGroup(sync(error)),
-        // While the groups are being loaded the member cannot be checked; Kafka answers without an
-        // error.
+        // The member cannot be validated while the groups are loading; Kafka responds without an error.
         Request::Heartbeat(_) if error == GroupError::CoordinatorLoadInProgress => {
             Response::Heartbeat(Ok(()))
         }
@@ -55,7 +54,7 @@ pub(crate) fn refuse(request: Request, error: GroupError) -> Response {
     }
 }
 
-/// The response to a request whose records were not committed.
+/// Turns a response into an error response, because its records were not committed.
 pub(crate) fn fail(response: Response, error: GroupError) -> Response {
     match response {
         Response::JoinGroup(_) => Response::JoinGroup(join(error)),
@@ -70,8 +69,8 @@ pub(crate) fn fail(response: Response, error: GroupError) -> Response {
         }
         Response::EndTransaction(_) => Response::EndTransaction(Err(error)),
         Response::OffsetFetch(_) => {
-            // Consumers before 3.9 do not know COORDINATOR_NOT_AVAILABLE here. With NOT_COORDINATOR
-            // they look for the coordinator again, which is what they should do.
+            // Consumers before 3.9 do not handle COORDINATOR_NOT_AVAILABLE here. NOT_COORDINATOR makes them rediscover
+            // the coordinator, which is the desired behavior.
             let unavailable = error == GroupError::CoordinatorNotAvailable;
             let error = if unavailable { GroupError::NotCoordinator } else { error };
             Response::OffsetFetch(Err(error))

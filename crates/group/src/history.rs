@@ -1,7 +1,7 @@
-//! Recent events of groups, to find out why a group rebalances.
+//! Recent group events, for diagnosing why a group rebalances.
 //!
-//! A shard keeps its latest events in memory. They are not in the log, so the next coordinator
-//! starts with none. An event may describe a change that could not be written to the log.
+//! A shard keeps its latest events in memory. They are not persisted, so a new coordinator starts with none. An event
+//! may describe a change that failed to be written to the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,36 +10,36 @@ use ottla_types::{MonoTime, WallTime};
 
 use crate::names::{GroupId, MemberId, Now};
 
-/// An event of a group.
+/// A group event.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupEvent {
-    /// When it happened.
+    /// When the event occurred.
     pub at: WallTime,
     /// The group.
     pub group: GroupId,
-    /// What happened.
+    /// The type and details of the event.
     pub what: GroupChange,
 }
 
-/// Kinds of events.
+/// The type and details of a group event.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupChange {
     /// A member joined.
     Joined {
-        /// Its member id.
+        /// The member id.
         member: MemberId,
-        /// Its client id.
+        /// The client id.
         client_id: String,
-        /// Address of its client, as `/127.0.0.1`.
+        /// The client address, formatted as `/127.0.0.1`.
         client_host: String,
     },
-    /// A member asked for a rebalance, for this reason if it gave one (KIP-800).
+    /// A member requested a rebalance, with an optional reason (KIP-800).
     Asked(MemberId, Option<String>),
-    /// A member left, for this reason if it gave one, or was removed by an administrator.
+    /// A member left or was removed by an administrator, with an optional reason.
     Left(MemberId, Option<String>),
-    /// A static member left and is expected back.
+    /// A static member left temporarily.
     Away(MemberId),
-    /// A member sent no heartbeat for its session timeout, and was removed.
+    /// A member was removed because its session timed out.
     Silent(MemberId),
     /// A member did not join or sync in time during a rebalance, and was removed.
     Late(MemberId),
@@ -57,7 +57,7 @@ pub enum GroupChange {
 }
 
 impl GroupEvent {
-    /// Approximate size in memory, in bytes. Most texts come from clients and can be long.
+    /// The approximate size in memory, in bytes. Most strings come from clients and can be long.
     fn size(&self) -> usize {
         let optional = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let texts = match &self.what {
@@ -76,16 +76,16 @@ impl GroupEvent {
     }
 }
 
-/// Most bytes of events that one shard keeps: about a thousand typical events.
+/// The maximum size of a shard's event history, in bytes: about a thousand typical events.
 const KEPT_MAX: usize = 256 << 10;
 
 /// The latest events of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     events: VecDeque<GroupEvent>,
-    /// Size of all events.
+    /// The total size of `events`.
     bytes: usize,
-    /// When each rebalance began that has not completed.
+    /// The start time of each rebalance in progress.
     begun: BTreeMap<GroupId, MonoTime>,
 }
 
@@ -105,7 +105,7 @@ impl History {
         }
     }
 
-    /// Notes the start of a rebalance; one that restarts keeps its start time.
+    /// Records the start of a rebalance. A restarted rebalance keeps its original start time.
     pub(crate) fn rebalancing(&mut self, now: Now, group: &GroupId) {
         if !self.begun.contains_key(group) {
             self.begun.insert(group.clone(), now.mono);
@@ -117,7 +117,7 @@ impl History {
         self.begun.contains_key(group)
     }
 
-    /// Notes the end of a rebalance.
+    /// Records the completion of a rebalance.
     pub(crate) fn rebalanced(
         &mut self,
         now: Now,
@@ -131,7 +131,7 @@ impl History {
         }
     }
 
-    /// Notes that a group was removed or has changed its kind.
+    /// Stops tracking the rebalance of a group that was removed or changed its type.
     pub(crate) fn removed(&mut self, group: &GroupId) {
         self.begun.remove(group);
     }

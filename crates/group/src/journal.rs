@@ -1,8 +1,7 @@
-//! What groups have in their journal: changes that are made but not committed, and what waits for that.
+//! The contents of the group journal: changes that are applied but not committed, and the completions waiting for them.
 //!
-//! Appends are written in order, so a failed one is always followed only by newer ones: to roll
-//! back, the newest operations are undone in reverse. [`crate::shard`] commits and undoes
-//! operations.
+//! Appends are written in order, so a failed append is only ever followed by newer ones, and a rollback undoes the
+//! newest operations in reverse order. [`crate::shard`] commits and undoes operations.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +17,12 @@ use crate::offsets::{Entry, OffsetKey};
 /// All uncommitted appends.
 pub(crate) type Journal = ottla_coordinator::Journal<Op, Done>;
 
-/// A change of state, to be committed or undone with its records.
+/// A state change, committed or undone together with its records.
 #[derive(Debug)]
 pub(crate) enum Op {
     /// An offset was set or removed.
     Offset { group: GroupId, topic: Topic, partition: PartitionIndex },
-    /// A transaction has written an offset; `before` is what it had written for it earlier.
+    /// A transaction wrote a pending offset; `before` is its previous pending value for the same key.
     Held { producer: ProducerId, key: OffsetKey, before: Option<Entry> },
     /// A transaction has ended; `marked_at` is the position of its marker.
     Ended { producer: ProducerId, committed: bool, marked_at: Offset },
@@ -39,14 +38,14 @@ pub(crate) enum Op {
     Removed(GroupId),
 }
 
-/// What to do once records are committed or have failed.
+/// An action to run once records are committed or have failed.
 #[derive(Debug)]
 pub(crate) enum Done {
-    /// Answer a request.
+    /// Send a response.
     Reply { token: Token, response: Response },
     /// Send the leader's assignment, now stored, to the members.
     Assigned { group: GroupId, generation: Generation, assignments: BTreeMap<MemberId, Bytes> },
-    /// Let a static member with a new id, now stored, join without a rebalance.
+    /// Complete the join of a static member whose new id is now stored, without a rebalance.
     StaticReplaced { group: GroupId, replacement: Box<StaticReplacement> },
     /// Finish the creation of a group; its first member may have a parked join.
     GroupCreated { group: GroupId, token: Token },

@@ -1,28 +1,26 @@
-//! Kafka's group coordinator, classic, consumer (KIP-848), share (KIP-932) and streams groups (KIP-1071), as a pure state
-//! machine.
+//! Kafka's group coordinator as a pure state machine, for classic, consumer (KIP-848), share (KIP-932) and streams
+//! (KIP-1071) groups.
 //!
-//! A [`GroupShard`] holds the groups of one partition of `__consumer_offsets`: their members,
-//! leaders and generations, and the offsets they have committed. It does no I/O and reads neither a
-//! clock nor random numbers: time, random bytes and the results of appends are arguments, and
-//! [`GroupShard::poll_output`] returns what the caller must do.
+//! A [`GroupShard`] holds the groups of one partition of `__consumer_offsets`: their members, leaders, generations and
+//! committed offsets. It performs no I/O and uses neither a clock nor a random number generator: time, random bytes and
+//! append results are passed in, and [`GroupShard::poll_output`] returns the actions that the caller must perform.
 //!
-//! How to drive it:
-//! 1. [`GroupShard::new`], then [`GroupShard::replay`] for every record of the partition (and
-//!    [`GroupShard::replay_marker`] for markers of transactions), then [`GroupShard::loaded`].
-//! 2. [`GroupShard::handle`] for requests, [`GroupShard::handle_timeout`] when the time of
-//!    [`GroupShard::poll_timeout`] has come, [`GroupShard::high_watermark`] when it moves.
-//! 3. After each of these, [`GroupShard::poll_output`] until it is `None`. An
-//!    [`Output::Append`] is carried out at once and answered by [`GroupShard::appended`] or
-//!    [`GroupShard::append_failed`] before anything else. Handling several requests before
-//!    polling puts their records into one append.
+//! To drive a shard:
+//! 1. Call [`GroupShard::new`], then [`GroupShard::replay`] for every record of the partition (and
+//!    [`GroupShard::replay_marker`] for transaction markers), then [`GroupShard::loaded`].
+//! 2. Call [`GroupShard::handle`] for requests, [`GroupShard::handle_timeout`] at the deadline from
+//!    [`GroupShard::poll_timeout`], and [`GroupShard::high_watermark`] when the watermark advances.
+//! 3. After each of these, call [`GroupShard::poll_output`] until it returns `None`. Perform an
+//!    [`Output::Append`] immediately and report the result with [`GroupShard::appended`] or
+//!    [`GroupShard::append_failed`] before any other call. Handling several requests before
+//!    polling batches their records into one append.
 //!
-//! A [`Driver`](ottla_coordinator::Driver) does all of this on the log of a partition.
+//! A [`Driver`](ottla_coordinator::Driver) does all of this for a partition's log.
 //!
-//! Responses that depend on records are returned when the high watermark covers the records. If an
-//! append fails, its changes and all later ones are undone.
+//! Responses that depend on records are returned once the high watermark covers those records. If an append fails, its
+//! changes and all later changes are undone.
 //!
-//! The caller authorizes requests, provides the topics ([`Topics`]), and decodes and encodes
-//! messages.
+//! The caller authorizes requests, provides topic metadata ([`Topics`]), and decodes and encodes messages.
 
 #![doc = include_str!("../README.md")]
 
@@ -34,7 +32,10 @@ mod consumer_api;
 mod effects;
 mod embedded;
 mod failed;
-#[allow(unused_variables, reason = "generated code has one form, whatever a message holds")]
+#[allow(
+    unused_variables,
+    reason = "generated code has the same shape regardless of a message's fields"
+)]
 pub mod generated;
 mod history;
 mod journal;
@@ -64,5 +65,5 @@ pub use shard::{DeletedTopic, GroupShard, LoggedRecord};
 pub use stats::{Counters, Stats};
 pub use topics::{NoTopics, TopicInfo, Topics};
 
-/// The schema of the messages in [`generated`], for tools that show them as JSON.
+/// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/group-coordinator.schema");

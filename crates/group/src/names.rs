@@ -1,7 +1,7 @@
-//! Names used by groups, and the time of an event.
+//! Identifier types used by groups, and the time of an event.
 //!
-//! Kafka does not check these texts, so neither do the types: they only prevent mix-ups, for
-//! example of a group id and a member id.
+//! Kafka does not validate these strings, so neither do the types: they only prevent mix-ups, for example between a
+//! group id and a member id.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ pub use ottla_types::{AppendId, Now, Token};
 text_names! {
     /// `group.id`.
     GroupId
-    /// Id that the coordinator gives a member; empty if the client has none yet.
+    /// The id that the coordinator assigns to a member; empty if the client has none yet.
     MemberId
     /// `group.instance.id` of a static member (KIP-345).
     InstanceId
-    /// Kind of the group's members: `consumer`, `connect`, `sr` or any other text.
+    /// The group's protocol type: `consumer`, `connect`, `sr` or any other string.
     ProtocolType
     /// Name of an assignor or other protocol that the members agree on, such as `range`.
     ProtocolName
@@ -23,15 +23,15 @@ text_names! {
     Topic
 }
 
-/// Epoch of a consumer group, of its target assignment or of a member (KIP-848). Negative values
-/// are states of a member, also in records.
+/// A group epoch, assignment epoch or member epoch (KIP-848). Negative values encode member states, in requests and in
+/// records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub i32);
 
 impl Epoch {
     /// Epoch of a member that has left.
     pub const LEFT: Self = Self(-1);
-    /// Epoch of a static member that has left and is expected back.
+    /// Epoch of a static member that has left temporarily.
     pub const AWAY: Self = Self(-2);
 
     /// The next epoch.

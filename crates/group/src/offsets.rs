@@ -1,8 +1,7 @@
-//! Committed offsets of all groups, in two views: the newest, which the coordinator decides by, and
-//! the committed one, which clients read.
+//! The offsets of all groups, in two views: the newest view, on which the coordinator bases its decisions, and the
+//! committed view, which clients read.
 //!
-//! Writes are committed or undone in log order, so it is enough to keep a queue of uncommitted
-//! versions for each offset.
+//! Writes are committed or undone in log order, so a queue of uncommitted versions per offset is sufficient.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -15,8 +14,8 @@ use crate::names::{GroupId, Topic};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) value: OffsetValue,
-    /// Position of its record in the order of writes: with transactions the newest record wins, not
-    /// the newest marker. After loading it continues from the last offset of the log.
+    /// The record's position in write order. With transactions the newest record wins, not the newest marker. After
+    /// loading, positions continue from the log's last offset.
     pub(crate) at: Offset,
 }
 
@@ -35,15 +34,15 @@ pub(crate) enum View {
 #[derive(Debug, Default)]
 struct Versions {
     committed: Option<Entry>,
-    /// Versions with the positions of their records. Never empty between calls; the last one equals
-    /// the newest view.
+    /// Uncommitted versions with their record positions. Never empty between calls; the last entry equals the newest
+    /// view.
     uncommitted: VecDeque<(Offset, Option<Entry>)>,
 }
 
 /// Identifies an offset.
 pub(crate) type OffsetKey = (GroupId, Topic, PartitionIndex);
 
-/// Offsets that an open transaction has written.
+/// The pending offsets of an open transaction.
 type OpenOffsets = BTreeMap<OffsetKey, Entry>;
 
 /// All offsets of a shard.
@@ -76,7 +75,7 @@ impl Offsets {
         })
     }
 
-    /// One offset.
+    /// Looks up an offset in the given view.
     pub(crate) fn get(
         &self,
         view: View,
@@ -126,7 +125,7 @@ impl Offsets {
         self.newest.get(group)
     }
 
-    /// Groups with offsets, newest view.
+    /// The groups that have offsets in the newest view.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (&GroupId, &GroupOffsets)> {
         self.newest.iter()
     }
@@ -154,7 +153,7 @@ impl Offsets {
         let mut removed = None;
         self.versions(group, topic, partition, |versions| {
             let oldest = versions.uncommitted.pop_front();
-            let (at, entry) = oldest.expect("a write is committed once");
+            let (at, entry) = oldest.expect("there must be an uncommitted write to commit");
             removed = entry.is_none().then_some(at);
             versions.committed = entry;
         });
@@ -168,7 +167,7 @@ impl Offsets {
         let mut before = None;
         self.versions(group, topic, partition, |versions| {
             let newest = versions.uncommitted.pop_back();
-            assert!(newest.is_some(), "a write is undone once");
+            assert!(newest.is_some(), "there must be an uncommitted write to undo");
             let newest = versions.uncommitted.back().map(|(_, entry)| entry);
             before = newest.unwrap_or(&versions.committed).clone();
         });
@@ -182,9 +181,10 @@ impl Offsets {
         partition: PartitionIndex,
         change: impl FnOnce(&mut Versions),
     ) {
-        let of_group = self.versions.get_mut(group).expect("an uncommitted write has a group");
+        let of_group =
+            self.versions.get_mut(group).expect("the group must have uncommitted writes");
         let key = (topic.clone(), partition);
-        let versions = of_group.get_mut(&key).expect("an uncommitted write has versions");
+        let versions = of_group.get_mut(&key).expect("the partition must have uncommitted writes");
         change(versions);
         if versions.uncommitted.is_empty() {
             of_group.remove(&key);
@@ -237,7 +237,7 @@ impl Offsets {
         at: Offset,
         producer: Option<ProducerId>,
     ) {
-        assert!(self.versions.is_empty(), "loading comes before serving");
+        assert!(self.versions.is_empty(), "replay must finish before any write");
         self.clock = at;
         let Some(value) = value else {
             self.put(group, topic, partition, None);
@@ -259,8 +259,8 @@ impl Offsets {
 
 /// Transactions.
 impl Offsets {
-    /// Writes an offset in a transaction; it takes effect when the transaction commits. Returns
-    /// what the transaction had written before, for [`Self::undo_hold`].
+    /// Writes a pending offset, which takes effect when the transaction commits. Returns the transaction's previous
+    /// pending value, for [`Self::undo_hold`].
     pub(crate) fn hold(
         &mut self,
         producer: ProducerId,
@@ -304,14 +304,14 @@ impl Offsets {
     }
 
     fn released(&mut self, key: &OffsetKey) {
-        let held = self.held.get_mut(key).expect("a released offset was held");
+        let held = self.held.get_mut(key).expect("a released offset must be pending");
         *held -= 1;
         if *held == 0 {
             self.held.remove(key);
         }
     }
 
-    /// Drops what open transactions have written for an offset before it was removed.
+    /// Drops the pending transactional writes of an offset that precede its removal at `removed_at`.
     fn let_go(&mut self, key: OffsetKey, removed_at: Offset) {
         if !self.held.contains_key(&key) {
             return;
@@ -324,15 +324,15 @@ impl Offsets {
         }
     }
 
-    /// Returns the position of a new marker, for [`Self::end_transaction`].
+    /// Allocates the position of a new marker, for [`Self::end_transaction`].
     pub(crate) fn note_marker(&mut self) -> Offset {
         self.tick()
     }
 
-    /// Ends a transaction whose marker is committed; returns the groups that got offsets.
+    /// Completes a transaction whose marker is committed, and returns the groups whose offsets were updated.
     ///
-    /// Writes after the marker belong to the producer's next transaction. A marker may be written
-    /// more than once, and the producer may continue after the first one is committed.
+    /// Writes after the marker belong to the producer's next transaction. A marker may be written more than once, and
+    /// the producer may continue as soon as the first marker is committed.
     pub(crate) fn end_transaction(
         &mut self,
         producer: ProducerId,
@@ -360,7 +360,7 @@ impl Offsets {
         let (group, topic, partition) = key;
         let versions = self.versions.get_mut(group);
         if let Some(versions) = versions.and_then(|all| all.get_mut(&(topic.clone(), *partition))) {
-            // Uncommitted writes are later than this one and stay the newest.
+            // Uncommitted writes are newer than this entry, so the newest view is unchanged.
             let stored = &mut versions.committed;
             let later = stored.as_ref().is_none_or(|stored| stored.at < entry.at);
             if later {
@@ -370,8 +370,7 @@ impl Offsets {
         }
         let stored = self.newest.get(group).and_then(|topics| topics.get(topic));
         let stored = stored.and_then(|partitions| partitions.get(partition));
-        // A later plain commit wins over an earlier transactional one, even if the marker came
-        // after it.
+        // A later non-transactional commit wins over an earlier transactional commit, even if the marker comes last.
         let later = stored.is_none_or(|stored| stored.at < entry.at);
         if later {
             self.put(group, topic, *partition, Some(entry));

@@ -1,5 +1,4 @@
-//! Writes and reads the records of `__consumer_offsets`. They are listed in
-//! `docs/formats/group.md`.
+//! Encodes and decodes `__consumer_offsets` records. They are listed in `docs/formats/group.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +19,8 @@ use crate::generated::{
 use crate::names::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
 use crate::{share, streams};
 
-/// Record ids, the first two bytes of a key. Ids 0 and 1 are both offsets: they were versions once.
+/// Record ids, stored in the first two bytes of a key. Ids 0 and 1 are both offset commits, because they used to be key
+/// versions.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
@@ -31,8 +31,8 @@ const OFFSET_COMMIT_VERSION: i16 = 4;
 /// The only version with a field for the expiry time.
 const OFFSET_COMMIT_EXPIRING_VERSION: i16 = 1;
 
-/// The record of a group after a rebalance. `assignments` are passed separately because the members
-/// do not have them yet.
+/// The group metadata record after a rebalance. `assignments` is passed separately because it has not been applied to
+/// the members yet.
 pub(crate) fn group_metadata(
     group: &ClassicGroup,
     assignments: &BTreeMap<MemberId, Bytes>,
@@ -59,7 +59,7 @@ pub(crate) fn group_metadata(
     Record { key: group_key(&group.id), value }
 }
 
-/// The record of a new group: always an empty one, even if members are joining already.
+/// The group metadata record of a new group. It always describes an empty group, even if members are already joining.
 pub(crate) fn new_group(group: &ClassicGroup) -> Record {
     let since = group.state_since.map_or(-1, WallTime::as_millis);
     let value = GroupMetadataValue {
@@ -77,7 +77,7 @@ pub(crate) fn group_tombstone(group: &GroupId) -> Record {
     Record { key: group_key(group), value: None }
 }
 
-/// The record of an offset.
+/// An offset commit record.
 pub(crate) fn offset_commit(
     group: &GroupId,
     topic: &Topic,
@@ -118,14 +118,14 @@ fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Byte
     versioned(OFFSET_COMMIT, &OffsetCommitKey { group, topic, partition })
 }
 
-/// Writes two leading bytes and the message. A key is led by its record id and is always version 0;
-/// a value is led by its version.
+/// Encodes a message with a two-byte prefix. For a key, the prefix is the record id and the version is always 0; for a
+/// value, the prefix is the version.
 pub(crate) fn versioned<M: Message>(lead: i16, message: &M) -> Bytes {
     let version = if M::NAME.ends_with("Key") { 0 } else { lead };
-    encode_led(lead, message, version).expect("names fit their length fields")
+    encode_led(lead, message, version).expect("strings must fit their length fields")
 }
 
-/// The key of a share or streams group's record; there are only these two sets of fields.
+/// Encodes the key of a share or streams group record. All such keys have one of two layouts.
 pub(crate) fn key_of(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
     let group_id = text(group);
     match member.map(|member| text(member)) {
@@ -134,17 +134,17 @@ pub(crate) fn key_of(id: i16, group: &GroupId, member: Option<&MemberId>) -> Byt
     }
 }
 
-/// A value that has only version 0.
+/// Encodes a value whose only version is 0.
 pub(crate) fn value_of(value: &impl Message) -> Bytes {
     versioned(0, value)
 }
 
-/// Reads a copy, so that the value's texts do not keep all that was read with it.
+/// Decodes a copy of the value, so that its strings do not keep the entire read buffer alive.
 pub(crate) fn read_owned<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, DecodeError> {
     value.map(|value| read_versioned(&Bytes::copy_from_slice(value))).transpose()
 }
 
-/// Applies a member's record or tombstone; returns the value before.
+/// Inserts a member's value, or removes it for a tombstone. Returns the previous value.
 pub(crate) fn swap<V>(all: &mut BTreeMap<MemberId, V>, id: &MemberId, new: Option<V>) -> Option<V> {
     match new {
         Some(value) => all.insert(id.clone(), value),
@@ -169,18 +169,18 @@ pub(crate) enum Replayed {
     Group(Box<ClassicGroup>),
     /// The tombstone of a classic group.
     GroupEnd(GroupId),
-    /// A change of a consumer group.
+    /// A consumer group record.
     Consumer { group: GroupId, change: Change },
-    /// A record of a share group.
+    /// A share group record.
     Share { group: GroupId, change: share::Change },
-    /// A record of a streams group.
+    /// A streams group record.
     Streams { group: GroupId, change: streams::Change },
 }
 
-/// Reads a record; `None` if its kind is unknown.
+/// Decodes a record; returns `None` if its type is unknown.
 ///
 /// # Errors
-/// If a record of a known kind is damaged or of an unknown version.
+/// Fails if a record of a known type is corrupt or has an unknown version.
 pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Replayed>, DecodeError> {
     let mut reader = Reader::new(key.clone());
     let id = reader.i16("record id")?;
@@ -231,7 +231,7 @@ pub(crate) fn read_versioned<M: Message>(value: &Bytes) -> Result<M, DecodeError
     M::decode(&mut reader, version)
 }
 
-/// `None` if the partition number is invalid.
+/// Returns `None` if the partition index is invalid.
 fn read_offset(
     group: &str,
     topic: &str,
@@ -270,7 +270,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
     for member in value.members {
         if group.member(&member.member_id).is_none() {
             let mut member = read_member(member, protocol.as_ref());
-            // A valid record has each static id once; a damaged one must not stop the loading.
+            // Instance ids are unique in a valid record, but a corrupt record must not abort loading.
             member.instance = member.instance.filter(|id| !group.has_instance(id));
             group.add(member, &protocol_type);
         }
@@ -280,7 +280,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
     }
     group.protocol_type = (!protocol_type.is_empty()).then_some(protocol_type);
     group.protocol_name = protocol;
-    // In a damaged record the leader may not be a member; then the first member leads.
+    // In a corrupt record the leader may not be a member; the first member is then the leader.
     let leader = value.leader.as_deref().filter(|leader| group.member(leader).is_some());
     if let Some(leader) = leader {
         group.leader = Some(leader.into());

@@ -1,6 +1,6 @@
-//! The groups of a shard, in two views: the newest, which the coordinator decides by, and the
-//! committed one, which clients read. The members of a classic group have only one view, as in
-//! Kafka: they are not written to the log until a rebalance completes.
+//! The groups of a shard, in two views: the newest view, on which the coordinator bases its decisions, and the
+//! committed view, which clients read. As in Kafka, the members of a classic group have only one view, because they are
+//! not written to the log until a rebalance completes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -10,7 +10,7 @@ use crate::names::GroupId;
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
 
-/// A group of any kind.
+/// A group of any type.
 #[derive(Debug)]
 pub(crate) enum Group {
     /// A classic group.
@@ -24,7 +24,7 @@ pub(crate) enum Group {
 }
 
 impl Group {
-    /// Kafka's name of its state.
+    /// The state's name in Kafka.
     pub(crate) fn state(&self) -> &'static str {
         match self {
             Self::Classic(group) => group.state().name(),
@@ -38,13 +38,13 @@ impl Group {
 #[derive(Debug)]
 struct Slot {
     group: Group,
-    /// Whether the record of its creation is committed.
+    /// Whether the record that created the group is committed.
     committed: bool,
 }
 
 impl Slot {
-    /// Whether clients can see the group: when it is committed, or when a member has got a
-    /// response. A member must not read afterwards that its group does not exist.
+    /// Whether the group is visible to clients: it is committed, or a member has received a response. That member must
+    /// not be told afterwards that its group does not exist.
     fn is_shown(&self) -> bool {
         self.committed || matches!(&self.group, Group::Classic(group) if group.has_answered())
     }
@@ -74,7 +74,7 @@ impl Registry {
         self.newest.get_mut(id).map(|slot| &mut slot.group)
     }
 
-    /// The group with this id in the newest view, if it is a classic one.
+    /// The group with this id in the newest view, if it is a classic group.
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.get_mut(id)? {
             Group::Classic(group) => Some(group),
@@ -106,7 +106,7 @@ impl Registry {
         }
     }
 
-    /// All consumer groups, newest view, by id.
+    /// All consumer groups in the newest view, sorted by id.
     pub(crate) fn consumer_groups(&mut self) -> Vec<&mut ConsumerGroup> {
         let slots = self.newest.values_mut();
         let mut groups: Vec<&mut ConsumerGroup> = slots
@@ -143,7 +143,7 @@ impl Registry {
         newest.or(removed).map(|slot| &slot.group)
     }
 
-    /// All groups, newest view.
+    /// All groups in the newest view.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
         self.newest.iter().map(|(id, slot)| (id, &slot.group))
     }
@@ -171,12 +171,12 @@ impl Registry {
     /// Adds a group; the creation is committed or undone later.
     pub(crate) fn create(&mut self, id: GroupId, group: Group) {
         let before = self.newest.insert(id, Slot { group, committed: false });
-        assert!(before.is_none(), "a group is created once");
+        assert!(before.is_none(), "the group to create must not exist");
     }
 
     /// Removes a group; the removal is committed or undone later.
     pub(crate) fn remove(&mut self, id: &GroupId) {
-        let slot = self.newest.remove(id).expect("a group that is there is removed");
+        let slot = self.newest.remove(id).expect("the group to remove must exist");
         self.removed.entry(id.clone()).or_default().push_back(slot);
     }
 
@@ -184,16 +184,18 @@ impl Registry {
     pub(crate) fn commit_create(&mut self, id: &GroupId) {
         // All earlier changes are committed, so the oldest slot is the created group.
         let removed = self.removed.get_mut(id).and_then(VecDeque::front_mut);
-        let slot = removed.or_else(|| self.newest.get_mut(id)).expect("a created group is there");
-        assert!(!slot.committed, "a creation is committed once");
+        let slot =
+            removed.or_else(|| self.newest.get_mut(id)).expect("the created group must exist");
+        assert!(!slot.committed, "a creation must be committed only once");
         slot.committed = true;
     }
 
     /// Commits the oldest uncommitted removal of this id.
     pub(crate) fn commit_remove(&mut self, id: &GroupId) {
-        let slots = self.removed.get_mut(id).expect("a removal is committed once");
-        let slot = slots.pop_front().expect("a removed group is there");
-        assert!(slot.committed, "a group is created before it is removed");
+        let slots =
+            self.removed.get_mut(id).expect("there must be an uncommitted removal to commit");
+        let slot = slots.pop_front().expect("the queue of removed groups is never empty");
+        assert!(slot.committed, "a group's creation must be committed before its removal");
         if slots.is_empty() {
             self.removed.remove(id);
         }
@@ -201,28 +203,28 @@ impl Registry {
 
     /// Undoes the newest creation of this id; returns the group.
     pub(crate) fn undo_create(&mut self, id: &GroupId) -> Group {
-        let slot = self.newest.remove(id).expect("a created group is there");
-        assert!(!slot.committed, "an undone creation was not committed");
+        let slot = self.newest.remove(id).expect("the created group must exist");
+        assert!(!slot.committed, "a committed creation cannot be undone");
         slot.group
     }
 
     /// Undoes the newest removal of this id.
     pub(crate) fn undo_remove(&mut self, id: &GroupId) {
-        let slots = self.removed.get_mut(id).expect("a removal is undone once");
-        let slot = slots.pop_back().expect("a removed group is there");
+        let slots = self.removed.get_mut(id).expect("there must be an uncommitted removal to undo");
+        let slot = slots.pop_back().expect("the queue of removed groups is never empty");
         if slots.is_empty() {
             self.removed.remove(id);
         }
         let before = self.newest.insert(id.clone(), slot);
-        assert!(before.is_none(), "what came after the removal was undone first");
+        assert!(before.is_none(), "changes after the removal must be undone first");
     }
 
-    /// Sets a group while loading.
+    /// Inserts or replaces a group during replay.
     pub(crate) fn replay_set(&mut self, id: GroupId, group: Group) {
         self.newest.insert(id, Slot { group, committed: true });
     }
 
-    /// Removes a group while loading.
+    /// Removes a group during replay.
     pub(crate) fn replay_remove(&mut self, id: &str) {
         self.newest.remove(id);
     }

@@ -1,7 +1,7 @@
 //! One shard: the groups of one partition of `__consumer_offsets`.
 //!
-//! This file checks requests against the phase and passes them to the module that handles them.
-//! [`commit`] handles the results of appends, [`load`] replays the log.
+//! This file checks the shard's phase and dispatches requests to their handlers. [`commit`] handles append results, and
+//! [`load`] replays the log.
 
 mod admin;
 mod classic_members;
@@ -49,14 +49,13 @@ pub struct GroupShard {
     offsets: Offsets,
     fx: Effects,
     topics: KnownTopics,
-    /// Topics that were deleted during the load.
+    /// Topics that were deleted while the shard was loading.
     deleted: Vec<DeletedTopic>,
     high_watermark: Offset,
 }
 
 impl GroupShard {
-    /// A shard that must be loaded: [`Self::replay`] every record of the partition, then call
-    /// [`Self::loaded`].
+    /// Creates an unloaded shard: [`Self::replay`] every record of the partition, then call [`Self::loaded`].
     pub fn new(config: GroupConfig) -> Self {
         Self {
             phase: Phase::Loading,
@@ -69,7 +68,7 @@ impl GroupShard {
         }
     }
 
-    /// Changes the settings; timers that are running keep their times.
+    /// Replaces the configuration. Running timers keep their deadlines.
     pub fn set_config(&mut self, config: GroupConfig) {
         self.fx.config = config;
     }
@@ -203,7 +202,7 @@ impl GroupShard {
         self.fx.history.events()
     }
 
-    /// Current figures and counters.
+    /// The current statistics and counters.
     pub fn stats(&self) -> Stats {
         let mut stats = Stats {
             offsets: self.offsets.count(),
@@ -250,8 +249,8 @@ impl GroupShard {
         stats
     }
 
-    /// Closes the shard, because another broker takes over or this one stops. All waiting and later
-    /// requests are refused with `NotCoordinator`, and nothing more is appended.
+    /// Closes the shard, because another broker is taking over or this broker is shutting down. All pending and future
+    /// requests are rejected with `NotCoordinator`, and nothing more is appended.
     pub fn close(&mut self, now: Now) {
         self.phase = Phase::Closed;
         let error = GroupError::NotCoordinator;
@@ -269,7 +268,7 @@ impl GroupShard {
         self.fx.timers.clear();
     }
 
-    /// Whether requests are served: loaded and not closed.
+    /// Whether the shard serves requests, that is, it is loaded and not closed.
     pub fn is_active(&self) -> bool {
         self.phase == Phase::Active
     }

@@ -1,7 +1,8 @@
 //! A share group (KIP-932): its members, and which partitions have state at the share coordinators.
 //!
-//! The group is the values of its records. Replay, a decision and its undoing all go through [`ShareGroup::apply`].
-//! Members need not give partitions up before others get them, so they take their target at once.
+//! The group's state consists of its record values. Replay, new changes and rollbacks all go through
+//! [`ShareGroup::apply`]. Partitions need not be revoked before they are assigned to other members, so members adopt
+//! their target assignment immediately.
 
 mod assignor;
 mod heartbeat;
@@ -38,17 +39,18 @@ pub(crate) struct ShareGroup {
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Target>,
     currents: BTreeMap<MemberId, Current>,
-    /// The version of the topics for which a heartbeat has found nothing to do.
+    /// The topic metadata version for which a heartbeat last found nothing to update.
     settled_at: Option<u64>,
-    /// Share coordinators may be at work for it until then, so no more work is handed out.
+    /// No new share coordinator work is issued until this time, because earlier work may still be in flight.
     busy_until: Option<MonoTime>,
-    /// The state epoch of the latest initialization of each partition, until that one succeeds.
+    /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,
-    /// Earlier coordinators may have started initializations with state epochs up to this one.
+    /// The group epoch at load time. Previous coordinators may have started initializations with state epochs up to
+    /// this value.
     epoch_at_load: Epoch,
 }
 
-/// One record; `None` is its tombstone.
+/// A change to the group, written as one record; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
     Metadata(Option<Metadata>),
@@ -59,7 +61,7 @@ pub(crate) enum Change {
     Current(MemberId, Option<Current>),
 }
 
-/// Changes of one request, with their records.
+/// Mutates a group for one request and collects the resulting records and undo operations.
 pub(crate) struct Edit<'a> {
     pub(crate) group: &'a mut ShareGroup,
     pub(crate) records: Vec<Record>,
@@ -84,7 +86,7 @@ impl ShareGroup {
         Self { id, ..Self::default() }
     }
 
-    /// Applies a record; returns the one that undoes it.
+    /// Applies a change and returns its inverse.
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         use std::mem::replace;
         self.settled_at = None;
@@ -120,7 +122,7 @@ impl ShareGroup {
         self.members.is_empty()
     }
 
-    /// Kafka's name of its state.
+    /// The state's name in Kafka.
     pub(crate) fn state(&self) -> &'static str {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
@@ -140,7 +142,7 @@ impl ShareGroup {
         set_of(topics.map(|it| (it.topic_id, &it.partitions)))
     }
 
-    /// Tombstones for the records of an empty group, in the order that Kafka's coordinator demands.
+    /// Tombstones for the records of an empty group, in the order that Kafka's coordinator requires.
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = Record> {
         let all = [Change::TargetEpoch(None), Change::Partitions(None), Change::Metadata(None)];
         all.into_iter().map(|change| records::write(&self.id, &change))

@@ -1,7 +1,7 @@
-//! Requests about share groups (KIP-932), and their responses.
+//! Share group requests and responses (KIP-932).
 //!
-//! The state of a group's partitions is with the share coordinators. A response may hand the caller [`StateWork`] for
-//! them, whose end it reports with another request.
+//! Share-partition state is stored by the share coordinators. A response may contain [`StateWork`], which the caller
+//! sends to the share coordinators and whose completion it reports in another request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,54 +13,55 @@ use crate::names::{Epoch, MemberId, Topic};
 /// Partitions by topic.
 pub type PartitionSet = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
 
-/// A request about one share group.
+/// A request for one share group.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum ShareRequest {
-    /// Joins, stays or leaves.
+    /// Joins, stays in or leaves the group.
     Heartbeat(Box<ShareHeartbeat>),
     /// Describes the group.
     Describe,
-    /// Names the partitions that have state.
+    /// Lists the partitions that have state.
     Partitions,
-    /// Begins to give partitions new start offsets. The group must be empty, and is made if it is missing.
+    /// Starts resetting the start offsets of these partitions. The group must be empty, and is created if it does not
+    /// exist.
     Reset(PartitionSet),
-    /// Ends the work of a heartbeat or of a reset, assuming that no later work overlaps it.
+    /// Completes the work from a heartbeat or reset, assuming that no later work overlaps it.
     /// [`Self::CompleteInitialization`] is safe without that assumption.
     Initialized {
-        /// All partitions of that work.
+        /// All partitions that the work covered.
         asked: PartitionSet,
-        /// Those that have their state now.
+        /// The partitions that were initialized successfully.
         done: PartitionSet,
     },
-    /// Begins to delete the state of these topics, or of all. The group must be empty.
+    /// Starts deleting the state of these topics, or of all topics if `None`. The group must be empty.
     Delete(Option<Vec<TopicId>>),
-    /// Ends that work; the state of these topics is gone.
+    /// Completes a deletion: the state of these topics has been deleted.
     Deleted(Vec<TopicId>),
-    /// Ends the work of a heartbeat or of a reset. The response lists the partitions of `done` that stay uninitialized,
-    /// because work with a later epoch may still replace their state.
+    /// Completes the work from a heartbeat or reset. The response lists the partitions in `done` that remain
+    /// uninitialized, because work with a later epoch may still replace their state.
     CompleteInitialization {
-        /// The work.
+        /// The work being completed.
         work: StateWork,
         /// The partitions that the share coordinators have initialized.
         done: PartitionSet,
     },
 }
 
-/// A heartbeat; what is `None` has not changed.
+/// A heartbeat from a share group member. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareHeartbeat {
-    /// The id that the member has chosen.
+    /// The client-generated member id.
     pub member: MemberId,
-    /// 0 joins, and [`Epoch::LEFT`] leaves.
+    /// The member epoch: 0 to join, [`Epoch::LEFT`] to leave.
     pub epoch: Epoch,
-    /// Its rack.
+    /// The client's rack.
     pub rack: Option<String>,
-    /// The topics that it reads.
+    /// The subscribed topic names.
     pub topics: Option<Vec<Topic>>,
-    /// Its client id.
+    /// The client id.
     pub client_id: String,
-    /// Its address.
+    /// The client address.
     pub client_host: String,
 }
 
@@ -68,18 +69,18 @@ pub struct ShareHeartbeat {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum ShareResponse {
-    /// To a heartbeat, with the partitions to initialize.
+    /// Response to a heartbeat, with the partitions to initialize.
     Heartbeat(ConsumerGroupHeartbeatResponse, StateWork),
-    /// The group.
+    /// The group's description.
     Described(Box<DescribedConsumerGroup>),
-    /// To all other requests.
+    /// Response to any other request.
     Work(StateWork),
 }
 
-/// Partitions whose state is to be read or changed; there may be none.
+/// Partitions whose share state is to be read or changed; may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateWork {
-    /// The group's epoch, which becomes their state epoch.
+    /// The group epoch, which becomes the partitions' state epoch.
     pub epoch: Epoch,
     /// The partitions.
     pub partitions: PartitionSet,

@@ -5,19 +5,19 @@
 /// | from | to | when |
 /// |---|---|---|
 /// | Empty | PreparingRebalance (first) | a member joins |
-/// | PreparingRebalance | CompletingRebalance | all have joined, or the time to join is up |
-/// | PreparingRebalance | Empty | the time to join is up or the last member left, and no member remains |
+/// | PreparingRebalance | CompletingRebalance | all members have joined, or the join phase times out |
+/// | PreparingRebalance | Empty | the join phase times out or the last member leaves, and no member remains |
 /// | CompletingRebalance | Stable | the leader's assignment is committed |
-/// | CompletingRebalance | PreparingRebalance | a member joins, leaves or is silent; the assignment cannot be stored |
-/// | Stable | PreparingRebalance | a member joins with new metadata, leaves or is silent; the leader joins |
+/// | CompletingRebalance | PreparingRebalance | a member joins, leaves or times out; storing the assignment fails |
+/// | Stable | PreparingRebalance | a member joins with new metadata, leaves or times out; the leader rejoins |
 /// | any but Dead | Dead | the shard is closed |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// No members; there may be offsets.
     Empty,
-    /// Waits for members to join.
+    /// Waiting for members to join.
     PreparingRebalance(Gathering),
-    /// All members have joined; waits for the leader's assignment.
+    /// All members have joined; waiting for the leader's assignment.
     CompletingRebalance,
     /// The assignment is stored, and members can fetch it.
     Stable,
@@ -25,7 +25,7 @@ pub(crate) enum State {
     Dead,
 }
 
-/// How long the join phase lasts.
+/// The kind of join phase, which determines when it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gathering {
     /// The group was empty: wait for a fixed time, which new members extend.
@@ -33,12 +33,12 @@ pub(crate) enum Gathering {
         /// Whether a member has joined since the wait was last extended.
         new_member: bool,
     },
-    /// Wait until the previous members have joined again.
+    /// Wait until the existing members have rejoined.
     Again,
 }
 
 impl State {
-    /// Kafka's name of the state.
+    /// The state's name in Kafka.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Empty => "Empty",

@@ -1,9 +1,9 @@
-//! Figures of a shard, as plain values; the caller exports them as metrics.
+//! Shard statistics as plain values; the caller exports them as metrics.
 
-/// Events since the shard was created.
+/// Event counts since the shard was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Offsets stored (`offset-commit`).
+    /// Offsets committed (`offset-commit`).
     pub offset_commits: u64,
     /// Offsets that expired (`offset-expiration`).
     pub offset_expirations: u64,
@@ -11,15 +11,15 @@ pub struct Counters {
     pub offset_deletions: u64,
     /// Rebalances that ended with an assignment (`group-completed-rebalance`).
     pub completed_rebalances: u64,
-    /// Number of times that a consumer group's epoch was raised (`consumer-group-rebalance`).
+    /// Consumer group epoch bumps (`consumer-group-rebalance`).
     pub consumer_rebalances: u64,
-    /// Records of the log that could not be read and were skipped.
+    /// Log records that could not be decoded and were skipped.
     pub skipped_records: u64,
     /// Appends that failed.
     pub failed_appends: u64,
 }
 
-/// Current figures.
+/// A snapshot of a shard's statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
@@ -43,13 +43,13 @@ pub struct Stats {
     pub share_groups_empty: usize,
     /// Share groups with members.
     pub share_groups_stable: usize,
-    /// How often the epoch of a share group was raised.
+    /// Share group epoch bumps.
     pub share_rebalances: u64,
     /// Streams groups in each of [`Self::STREAMS_STATES`].
     pub streams_groups: [usize; 5],
-    /// How often the epoch of a streams group was raised.
+    /// Streams group epoch bumps.
     pub streams_rebalances: u64,
-    /// Always 0: all kinds of groups are served.
+    /// Groups of an unsupported type. Always 0, because all group types are supported.
     pub groups_foreign: usize,
     /// Members of all groups.
     pub members: usize,
@@ -64,7 +64,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Kafka's names of the states of a streams group.
+    /// Kafka's names for the streams group states.
     pub const STREAMS_STATES: [&str; 5] =
         ["Empty", "NotReady", "Assigning", "Reconciling", "Stable"];
 

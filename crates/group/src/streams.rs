@@ -1,7 +1,7 @@
 //! A streams group (KIP-1071): the topology of a Kafka Streams application, its threads, and their tasks.
 //!
-//! The group is the values of its records. Replay, a decision and its undoing all go through [`StreamsGroup::apply`].
-//! As in a consumer group, a member gives a task up before another gets it.
+//! The group's state consists of its record values. Replay, new changes and rollbacks all go through
+//! [`StreamsGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to another.
 
 mod assignor;
 mod current;
@@ -40,21 +40,22 @@ pub(crate) struct StreamsGroup {
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Tasks>,
     currents: BTreeMap<MemberId, Current>,
-    /// The members that have a task, or have not confirmed that they gave it up.
+    /// The members that own each task, including those that have not yet acknowledged its revocation.
     holders: BTreeMap<Task, Vec<(TaskRole, MemberId)>>,
-    /// Of the members that tell how far their copies of state are.
+    /// The task offsets of the members that report them.
     offsets: BTreeMap<MemberId, TaskOffsets>,
-    /// The topology on the topics as they were at the last heartbeat.
+    /// The topology, resolved against the topic metadata as of the last heartbeat.
     layout: Option<Arc<Layout>>,
-    /// The endpoints with their epoch, until one of them changes.
+    /// The cached endpoints and their epoch; cleared when an endpoint changes.
     endpoints: Option<(i32, Arc<Endpoints>)>,
-    /// Until then a group that was empty waits for more members.
+    /// The end of the initial rebalance delay, during which a previously empty group waits for more members.
     gathers_until: Option<MonoTime>,
-    /// The member that has asked all to stop. As in Kafka, it is forgotten with the last member or the coordinator.
+    /// The member that requested an application shutdown. As in Kafka, the request is discarded when the group becomes
+    /// empty or the coordinator changes.
     shut_down_by: Option<MemberId>,
 }
 
-/// One record; `None` is its tombstone.
+/// A change to the group, written as one record; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
     Metadata(Option<Metadata>),
@@ -65,7 +66,7 @@ pub(crate) enum Change {
     Current(MemberId, Option<Current>),
 }
 
-/// Changes of one request, with their records.
+/// Mutates a group for one request and collects the resulting records and undo operations.
 pub(crate) struct Edit<'a> {
     pub(crate) group: &'a mut StreamsGroup,
     pub(crate) records: Vec<Record>,
@@ -85,7 +86,7 @@ impl StreamsGroup {
         Self { id, ..Self::default() }
     }
 
-    /// Applies a record; returns the one that undoes it.
+    /// Applies a change and returns its inverse.
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         let has_endpoint = |it: Option<&Member>| it.is_some_and(|it| it.user_endpoint.is_some());
         match change {
@@ -144,7 +145,7 @@ impl StreamsGroup {
         self.members.is_empty()
     }
 
-    /// Kafka's name of its state.
+    /// The state's name in Kafka.
     pub(crate) fn state(&self) -> &'static str {
         let validated = self.metadata.as_ref().map(|it| it.validated_topology_epoch);
         let is_done =
@@ -162,7 +163,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Tombstones for the records of an empty group, in the order that Kafka's coordinator demands.
+    /// Tombstones for the records of an empty group, in the order that Kafka's coordinator requires.
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = Record> {
         let all = [Change::TargetEpoch(None), Change::Metadata(None), Change::Topology(None)];
         all.into_iter().map(|change| records::write(&self.id, &change))

@@ -1,4 +1,4 @@
-//! Requests about streams groups (KIP-1071), and their responses. Topologies and members have the form of their records.
+//! Streams group requests and responses (KIP-1071). Topologies and members are represented by their record types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::generated::streams_group_topology_value::TopicInfo;
 use crate::generated::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
 use crate::names::{Epoch, MemberId};
 
-/// One partition of all inputs of a subtopology.
+/// A task: one partition of all input topics of a subtopology.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Task {
     /// The subtopology's id.
@@ -20,22 +20,22 @@ pub struct Task {
     pub partition: i32,
 }
 
-/// What a member does with a task.
+/// A member's role for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskRole {
-    /// It processes the task's records.
+    /// The member processes the task's records.
     Active,
-    /// It keeps a copy of the task's state.
+    /// The member maintains a replica of the task's state.
     Standby,
-    /// It builds up the state of a task that it is to take over.
+    /// The member restores the task's state in order to take the task over.
     Warmup,
 }
 
 impl TaskRole {
-    /// In the order of Kafka's fields.
+    /// All roles, in the order of the fields in Kafka's messages.
     pub const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
 
-    /// The tasks of one subtopology, as a message lists them.
+    /// Expands a subtopology and its partitions, as listed in a message, into tasks with this role.
     pub fn of<'a>(
         self,
         subtopology: &'a Str,
@@ -46,7 +46,7 @@ impl TaskRole {
         partitions.iter().map(task)
     }
 
-    /// The partitions in this role, by subtopology.
+    /// The partitions of the tasks that have this role, by subtopology.
     pub fn among<'a>(
         self,
         tasks: impl IntoIterator<Item = &'a (Self, Task)>,
@@ -62,55 +62,56 @@ impl TaskRole {
 /// The tasks of a member.
 pub type Tasks = BTreeSet<(TaskRole, Task)>;
 
-/// A request about one streams group.
+/// A request for one streams group.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum StreamsRequest {
-    /// Joins, stays or leaves.
+    /// Joins, stays in or leaves the group.
     Heartbeat(Box<StreamsHeartbeat>),
     /// Describes the group.
     Describe,
 }
 
-/// A heartbeat; what is `None` has not changed.
+/// A heartbeat from a streams group member. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsHeartbeat {
-    /// The id that the member has chosen.
+    /// The client-generated member id.
     pub member: MemberId,
-    /// 0 joins, and [`Epoch::LEFT`] leaves.
+    /// The member epoch: 0 to join, [`Epoch::LEFT`] to leave.
     pub epoch: Epoch,
-    /// Its rack.
+    /// The client's rack.
     pub rack: Option<Str>,
-    /// How long it may take to give up tasks, in milliseconds.
+    /// How long the member may take to revoke tasks, in milliseconds.
     pub rebalance_timeout_ms: Option<i32>,
-    /// Its topology, when it joins.
+    /// The member's topology; sent when it joins.
     pub topology: Option<StreamsGroupTopologyValue>,
-    /// The tasks that it has.
+    /// The tasks that the member owns.
     pub owned: Option<Tasks>,
-    /// How far its copies of state are; `None` if it is too old to tell, and so gets no warm-up tasks.
+    /// The member's restoration progress; `None` if the client is too old to report it, in which case it gets no
+    /// warm-up tasks.
     pub offsets: Option<TaskOffsets>,
-    /// The instance of the application whose thread it is.
+    /// The process id of the application instance that runs this thread.
     pub process: Option<Str>,
-    /// Where that instance answers interactive queries.
+    /// The instance's endpoint for interactive queries.
     pub endpoint: Option<Endpoint>,
-    /// The tags of that instance.
+    /// The instance's client tags.
     pub tags: Option<Vec<KeyValue>>,
-    /// Epoch of the [`Endpoints`] that it knows.
+    /// The epoch of the [`Endpoints`] that the member last received.
     pub endpoints_epoch: i32,
-    /// Whether all members should stop.
+    /// Whether the member requests a shutdown of the entire application.
     pub shuts_down: bool,
-    /// Its client id.
+    /// The client id.
     pub client_id: String,
-    /// Its address.
+    /// The client address.
     pub client_host: String,
 }
 
-/// For each task the sum of offsets in its changelogs; what is `None` has not changed.
+/// The sum of changelog offsets for each task. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskOffsets {
-    /// Up to which the member has restored its state.
+    /// The offsets up to which the member has restored its state.
     pub reached: Option<BTreeMap<Task, i64>>,
-    /// Where the changelogs end.
+    /// The end offsets of the changelogs.
     pub ends: Option<BTreeMap<Task, i64>>,
 }
 
@@ -118,41 +119,42 @@ pub struct TaskOffsets {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum StreamsResponse {
-    /// To a heartbeat.
+    /// Response to an accepted heartbeat.
     Heartbeat(Box<StreamsAssignment>),
-    /// To a heartbeat that does not fit the group, with the reason.
+    /// Rejects a heartbeat that is inconsistent with the group; contains the error message.
     InvalidRequest(String),
-    /// To a heartbeat whose topology cannot run, with the reason.
+    /// Rejects a heartbeat whose topology cannot run; contains the error message.
     InvalidTopology(String),
-    /// The group.
+    /// The group's description.
     Described(Box<DescribedStreamsGroup>),
 }
 
-/// What a member learns from its heartbeat.
+/// The contents of a successful heartbeat response.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct StreamsAssignment {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: Epoch,
-    /// Time until its next heartbeat.
+    /// The heartbeat interval.
     pub interval: Duration,
-    /// A warm-up task has caught up when it lacks at most so many records; the member then tells its offsets at once.
+    /// The maximum lag, in records, at which a warm-up task is considered caught up. The member then reports its
+    /// offsets immediately.
     pub recovery_lag: i64,
-    /// Otherwise it tells them at this interval.
+    /// The interval at which the member otherwise reports its task offsets.
     pub offsets_interval: Duration,
-    /// Its tasks, unless it knows them.
+    /// The member's tasks; `None` if the member is already up to date.
     pub tasks: Option<Tasks>,
-    /// What keeps the group from working, with details for people.
+    /// Conditions that prevent the group from running, with human-readable details.
     pub status: Vec<(StreamsStatus, String)>,
-    /// Epoch of the group's endpoints. It is a hash of them, and so survives a change of the coordinator.
+    /// The epoch of the group's endpoints. It is a hash of the endpoints, so it survives a coordinator change.
     pub endpoints_epoch: i32,
-    /// The endpoints, unless the member knows them.
+    /// The endpoints; `None` if the member is already up to date.
     pub endpoints: Option<Arc<Endpoints>>,
     /// Internal topics that the caller should create.
     pub missing_topics: Vec<TopicInfo>,
 }
 
-/// Why a group does not work yet; the values are Kafka's codes.
+/// The reason a group is not running yet. The discriminants are Kafka's status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StreamsStatus {
@@ -160,17 +162,17 @@ pub enum StreamsStatus {
     StaleTopology = 0,
     /// An input topic is missing.
     MissingSourceTopics = 1,
-    /// Topics that are joined have different numbers of partitions.
+    /// Co-partitioned topics have different partition counts.
     IncorrectlyPartitionedTopics = 2,
     /// A repartition or changelog topic is missing.
     MissingInternalTopics = 3,
-    /// A member has asked all members to stop.
+    /// A member has requested an application shutdown.
     ShutdownApplication = 4,
     /// The next assignment is not due yet.
     AssignmentDelayed = 5,
 }
 
-/// The members that answer interactive queries.
+/// The endpoints of the members that serve interactive queries.
 pub type Endpoints = Vec<EndpointPartitions>;
 
 /// The input partitions of one member's tasks, by topic.
@@ -178,27 +180,27 @@ pub type Endpoints = Vec<EndpointPartitions>;
 pub struct EndpointPartitions {
     /// The endpoint's host.
     pub host: Str,
-    /// Its port.
+    /// The endpoint's port.
     pub port: u16,
-    /// Of active tasks.
+    /// The input partitions of active tasks.
     pub active: Vec<(Str, Vec<i32>)>,
-    /// Of standby tasks.
+    /// The input partitions of standby tasks.
     pub standby: Vec<(Str, Vec<i32>)>,
 }
 
-/// A streams group.
+/// The description of a streams group.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct DescribedStreamsGroup {
-    /// Kafka's name of its state.
+    /// The state's name in Kafka.
     pub state: &'static str,
-    /// Its epoch.
+    /// The group epoch.
     pub epoch: Epoch,
-    /// Epoch of its target assignment.
+    /// The epoch of the target assignment.
     pub assignment_epoch: Epoch,
-    /// Its topology; internal topics have their numbers of partitions once all of them exist.
+    /// The group's topology. The partition counts of internal topics are filled in once all of them exist.
     pub topology: StreamsGroupTopologyValue,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<StreamsMember>,
 }
 
@@ -206,14 +208,14 @@ pub struct DescribedStreamsGroup {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct StreamsMember {
-    /// Its id.
+    /// The member id.
     pub member: MemberId,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: Epoch,
-    /// What it has told about itself.
+    /// The metadata that the member has sent.
     pub metadata: StreamsGroupMemberMetadataValue,
-    /// The tasks that it has.
+    /// The member's current tasks.
     pub tasks: Tasks,
-    /// Those that it should have.
+    /// The member's target tasks.
     pub target: Tasks,
 }

@@ -1,8 +1,7 @@
-//! Reads the topics from a consumer's metadata.
+//! Parses the subscribed topics from a consumer's metadata.
 //!
-//! The format of metadata belongs to the clients. Newer versions only append to version 0, so only
-//! its beginning is read: a version and a list of names. Metadata that does not parse is treated as
-//! unknown, not as an error.
+//! The metadata format is defined by the clients. Newer versions only append to version 0, so only the prefix is read:
+//! a version and a list of names. Metadata that does not parse is treated as unknown, not as an error.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
@@ -22,7 +21,7 @@ fn read(metadata: &Bytes) -> Result<Option<Vec<Topic>>, DecodeError> {
     if reader.i16("version")? < 0 {
         return Ok(None);
     }
-    // A name takes at least the two bytes of its length.
+    // Each name takes at least two bytes, for its length prefix.
     let count = reader.array_len("topics", 2)?;
     let mut topics = Vec::with_capacity(count);
     for _ in 0..count {

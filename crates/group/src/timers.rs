@@ -11,27 +11,27 @@ use crate::names::{Epoch, GroupId, MemberId};
 /// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TimerKey {
-    /// End of the time to join.
+    /// The deadline of the join phase.
     Join(GroupId),
-    /// End of the time to sync.
+    /// The deadline of the sync phase.
     Sync(GroupId),
-    /// End of the session of a member, or of a client that was given an id.
+    /// The session timeout of a member or pending member.
     Session(GroupId, MemberId),
-    /// End of the time that a member of a consumer group has to give up partitions.
+    /// The deadline for a consumer group member to revoke partitions.
     Rebalance(GroupId, MemberId),
-    /// End of the time that a classic member of a consumer group has to join again.
+    /// The deadline for a classic member of a consumer group to rejoin.
     MemberJoin(GroupId, MemberId),
-    /// End of the time that a classic member of a consumer group has to fetch its assignment.
+    /// The deadline for a classic member of a consumer group to fetch its assignment.
     MemberSync(GroupId, MemberId),
-    /// Next search for the topics that match a group's regular expressions.
+    /// The next resolution of a group's regular expressions.
     Resolve(GroupId),
-    /// Next search for expired offsets.
+    /// The next check for expired offsets.
     Retention,
-    /// When the oldest response has waited too long for its commit.
+    /// The commit timeout of the oldest waiting response.
     Commit,
 }
 
-/// What to do when a timer fires.
+/// The action to take when a timer fires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
     /// Complete the join phase with the members that have joined.
@@ -44,15 +44,15 @@ pub(crate) enum Timer {
     Session(GroupId, MemberId),
     /// Remove a member if it is still in this epoch.
     Rebalance(GroupId, MemberId, Epoch),
-    /// Remove a classic member that has not joined again.
+    /// Remove a classic member that has not rejoined.
     MemberJoin(GroupId, MemberId),
     /// Remove a classic member that has not fetched its assignment.
     MemberSync(GroupId, MemberId),
     /// Find the topics that match the regular expressions of a group.
     Resolve(GroupId),
-    /// Look for expired offsets.
+    /// Check for expired offsets.
     Retention,
-    /// Fail responses that have waited too long for a commit.
+    /// Fail the requests that timed out waiting for a commit.
     Commit,
 }
 
@@ -74,7 +74,7 @@ impl Timer {
     }
 }
 
-/// All timers. Timers for the same moment fire in the order in which they were set.
+/// All timers. Timers with the same deadline fire in the order in which they were scheduled.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     by_key: HashMap<TimerKey, (MonoTime, u64)>,
@@ -92,14 +92,17 @@ impl Timers {
             self.by_time.remove(&old);
         }
         self.by_time.insert(place, timer);
-        assert!(self.by_key.len() == self.by_time.len(), "one place for each timer");
+        assert!(
+            self.by_key.len() == self.by_time.len(),
+            "both timer indexes must have the same size"
+        );
     }
 
     /// Cancels a timer, if it is set.
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
         if let Some(place) = self.by_key.remove(key) {
             let timer = self.by_time.remove(&place);
-            assert!(timer.is_some(), "a timer has a place");
+            assert!(timer.is_some(), "a keyed timer must be in the deadline index");
         }
     }
 
@@ -121,7 +124,7 @@ impl Timers {
         }
         let timer = first.remove();
         let place = self.by_key.remove(&timer.key());
-        assert!(place.is_some(), "a due timer has a key");
+        assert!(place.is_some(), "a due timer must be in the key index");
         Some(timer)
     }
 

@@ -1,5 +1,5 @@
-//! Topic metadata for coordinators of consumer groups (KIP-848). The caller provides it; this file
-//! defines the queries, and the hash by which a group detects changes.
+//! Topic metadata for consumer group coordinators (KIP-848). The caller provides the metadata; this file defines the
+//! queries, and the hash that a group uses to detect changes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,26 +10,26 @@ use twox_hash::XxHash3_64;
 
 use crate::names::Topic;
 
-/// The topics of the cluster at one moment. The caller implements this on its metadata.
+/// A snapshot of the cluster's topics. The caller implements this for its metadata image.
 pub trait Topics: fmt::Debug + Send + Sync {
-    /// Version of the metadata; grows with every change.
+    /// The metadata version, which increases with every change.
     fn version(&self) -> u64;
     /// Id and partition count of a topic.
     fn find(&self, name: &str) -> Option<TopicInfo>;
     /// Name of a topic.
     fn name_of(&self, id: TopicId) -> Option<Topic>;
-    /// Racks of the brokers that have replicas of a partition, where known.
+    /// The racks of the brokers that host a partition's replicas, where known.
     fn racks(&self, id: TopicId, partition: PartitionIndex) -> Vec<String>;
-    /// All names.
+    /// The names of all topics.
     fn names(&self) -> Vec<Topic>;
 }
 
-/// A topic, as input of assignors.
+/// A topic, as input to assignors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// Number of its partitions.
+    /// The partition count.
     pub partitions: u32,
 }
 
@@ -59,11 +59,11 @@ impl Topics for NoTopics {
     }
 }
 
-/// The current topic metadata, with the hashes computed so far.
+/// The current topic metadata, with a cache of topic hashes.
 #[derive(Debug)]
 pub(crate) struct KnownTopics {
     pub(crate) now: Arc<dyn Topics>,
-    /// Version at which topics were last created.
+    /// The metadata version at which topics were last created.
     pub(crate) created_at: Option<u64>,
     hashes: BTreeMap<Topic, u64>,
 }
@@ -75,7 +75,7 @@ impl Default for KnownTopics {
 }
 
 impl KnownTopics {
-    /// Replaces the metadata; `changed` are the topics that differ from before.
+    /// Replaces the metadata; `changed` lists the topics that differ from the previous metadata.
     pub(crate) fn replace(&mut self, now: Arc<dyn Topics>, changed: &[Topic], created: bool) {
         for topic in changed {
             self.hashes.remove(topic);
@@ -86,7 +86,7 @@ impl KnownTopics {
         self.now = now;
     }
 
-    /// Hash of the topics that exist, as stored in a group's record; 0 if there are none.
+    /// The combined hash of the named topics that exist, as stored in a group's record; 0 if none exist.
     pub(crate) fn group_hash<'a>(&mut self, names: impl Iterator<Item = &'a Topic>) -> i64 {
         let mut bytes = Vec::new();
         // The names are sorted, because they come from a sorted map.
@@ -106,8 +106,8 @@ impl KnownTopics {
     }
 }
 
-/// Hash of a topic, equal to Kafka's: over a zero byte, the id, the name, and each partition with
-/// its racks. Numbers are little-endian; text is UTF-16 and is followed by its length.
+/// Computes a topic's hash as Kafka does: over a zero byte, the id, the name, and each partition with its racks.
+/// Numbers are little-endian; strings are UTF-16, followed by their length.
 fn topic_hash(topics: &dyn Topics, name: &str, info: TopicInfo) -> u64 {
     let mut bytes = vec![0];
     let (most, least) = info.id.0.0.split_at(8);

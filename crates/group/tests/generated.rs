@@ -1,6 +1,6 @@
-//! The generated code against the schema table: every message in every version.
+//! Checks the generated code against the schema table, for every message in every version.
 //!
-//! The golden bytes were written by Kafka, through the tests of crate `conformance`.
+//! The golden bytes were produced by Kafka, via the tests in the `conformance` crate.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};

@@ -1,7 +1,7 @@
-//! Checks that the committed offsets of a group last.
+//! Checks that a group's committed offsets are not lost.
 //!
-//! The members of a group commit ever higher offsets. So a committed offset that is read may be lower than one that was
-//! acknowledged before only if a commit of just this offset has taken effect since.
+//! Group members commit increasing offsets. A fetched offset may therefore be lower than an earlier acknowledged commit
+//! only if a commit of exactly that offset has taken effect since.
 
 use std::collections::HashMap;
 
@@ -18,10 +18,10 @@ struct Acked {
     offset: Offset,
 }
 
-/// Finds committed offsets that went back.
+/// Finds committed offsets that moved backwards.
 pub(crate) fn check(operations: &[Operation], report: &mut Report) {
     let mut acked: HashMap<PartitionIndex, Vec<Acked>> = HashMap::new();
-    // Until when a commit of exactly this offset may have taken effect.
+    // The latest time at which a commit of exactly this offset may have taken effect.
     let mut possible: HashMap<(PartitionIndex, Offset), MonoTime> = HashMap::new();
     for Operation { begun, ended, deed, .. } in operations {
         let Deed::Commit(places, outcome) = deed else { continue };
@@ -39,7 +39,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             }
         }
     }
-    // Replaces each offset by the highest one that was acknowledged by its end.
+    // Replace each commit with the highest one acknowledged by the time it completed.
     for commits in acked.values_mut() {
         commits.sort_by_key(|commit| commit.ended);
         let mut highest: Option<Acked> = None;

@@ -1,10 +1,11 @@
-//! Checks whether a correct cluster could have produced what the clients of one topic sent and read.
+//! Checks whether a correct cluster could have produced the history of sends and reads that clients observed on one
+//! topic.
 //!
-//! A test records [`Operation`]s while it runs, as lines of JSON, and passes them to [`check`], which returns a
-//! [`Report`] of every [`Anomaly`]. The test decides which of them matter: without idempotence, for example, duplicates
-//! are allowed.
+//! A test records [`Operation`]s as JSON lines while it runs and passes them to [`check`], which returns a [`Report`]
+//! of every [`Anomaly`]. The test decides which anomalies matter: without idempotence, for example, duplicates are
+//! allowed.
 //!
-//! What this crate is not: it connects to no cluster, reads no clock and no files, and does not check transactions.
+//! This crate does not connect to a cluster, read the clock or files, or check transactions.
 
 #![doc = include_str!("../README.md")]
 
@@ -19,7 +20,7 @@ pub use line::LineError;
 pub use operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
 pub use report::{Anomaly, Finding, Report};
 
-/// Looks for every anomaly.
+/// Checks a history for all anomalies.
 pub fn check(operations: &[Operation]) -> Report {
     let mut report = Report::default();
     let known = values::check(operations, &mut report);

@@ -1,6 +1,6 @@
-//! Operations as lines of JSON, one on each line, and back.
+//! Serializes and parses operations as JSON lines, one operation per line.
 //!
-//! Reads only the JSON that [`Operation::to_line`] writes, with its members in any order.
+//! The parser accepts only the JSON that [`Operation::to_line`] writes, with the fields in any order.
 
 use std::fmt::{self, Write as _};
 
@@ -8,13 +8,13 @@ use ottla_types::{MonoTime, Offset, PartitionIndex};
 
 use crate::operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
 
-/// A line that is not an operation.
+/// A line that could not be parsed as an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LineError {
-    /// Number of the line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The error.
+    /// A description of the error.
     pub what: &'static str,
 }
 
@@ -27,7 +27,7 @@ impl fmt::Display for LineError {
 impl std::error::Error for LineError {}
 
 impl Operation {
-    /// The operation as a line of JSON, without its end.
+    /// Serializes the operation as one line of JSON, without the trailing newline.
     pub fn to_line(&self) -> String {
         let Self { client, begun, ended, deed } = self;
         let mut line = format!(
@@ -73,18 +73,18 @@ impl Operation {
         line
     }
 
-    /// Reads a line of JSON.
+    /// Parses one line of JSON.
     ///
     /// # Errors
-    /// The line is not an operation; the error has 1 as its line number.
+    /// Fails if the line is not a valid operation. The error's line number is 1.
     pub fn parse_line(line: &str) -> Result<Self, LineError> {
         parse(line).map_err(|what| LineError { line: 1, what })
     }
 
-    /// Reads many lines; empty ones are skipped.
+    /// Parses multiple lines, skipping empty ones.
     ///
     /// # Errors
-    /// One of them is not an operation.
+    /// Fails if a line is not a valid operation.
     pub fn parse_lines(text: &str) -> Result<Vec<Self>, LineError> {
         let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
         lines.map(|(line, text)| parse(text).map_err(|what| LineError { line, what })).collect()
@@ -108,7 +108,7 @@ fn name(outcome: Outcome) -> &'static str {
     }
 }
 
-/// The numbers in a row, and their count; `null` is none.
+/// The numbers in a row, and their count; `null` is `None`.
 type Row = ([Option<u64>; 3], usize);
 
 fn parse(line: &str) -> Result<Operation, &'static str> {
@@ -126,7 +126,7 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
             "ended" => ended = rest.number()?,
             "outcome" => outcome = Some(rest.text()?),
             _ if deed.is_none() => deed = Some((key, rest.rows()?)),
-            _ => return Err("two operations in one"),
+            _ => return Err("more than one operation on the line"),
         }
         if !rest.next_is(',') {
             break;
@@ -134,14 +134,15 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
     }
     rest.demand('}')?;
     if !rest.0.is_empty() {
-        return Err("something follows the operation");
+        return Err("trailing characters after the operation");
     }
-    let client = client.and_then(|id| u32::try_from(id).ok()).ok_or("no client")?;
-    let (key, rows) = deed.ok_or("nothing was done")?;
+    let client =
+        client.and_then(|id| u32::try_from(id).ok()).ok_or("missing or invalid client field")?;
+    let (key, rows) = deed.ok_or("missing operation field")?;
     Ok(Operation {
         client: ClientId(client),
-        begun: MonoTime::from_nanos(begun.ok_or("no begun")?),
-        ended: MonoTime::from_nanos(ended.ok_or("no ended")?),
+        begun: MonoTime::from_nanos(begun.ok_or("missing begun field")?),
+        ended: MonoTime::from_nanos(ended.ok_or("missing ended field")?),
         deed: to_deed(key, &rows, outcome)?,
     })
 }
@@ -151,7 +152,7 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
         Some("acked") => Some(Outcome::Acked),
         Some("failed") => Some(Outcome::Failed),
         Some("unknown") => Some(Outcome::Unknown),
-        Some(_) => return Err("an outcome that does not exist"),
+        Some(_) => return Err("unknown outcome value"),
         None => None,
     };
     let place = |row: &Row| match row {
@@ -188,16 +189,16 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
             .collect::<Option<_>>()
             .map(|places| Deed::Commit(places, outcome)),
         ("committed", None) => rows.iter().map(place).collect::<Option<_>>().map(Deed::Committed),
-        _ => return Err("an operation that does not exist, or an outcome too many or too few"),
+        _ => return Err("unknown operation, or unexpected or missing outcome"),
     };
-    deed.ok_or("a row has other numbers than this operation needs")
+    deed.ok_or("a row has the wrong fields for this operation")
 }
 
 fn index(partition: u64) -> Option<PartitionIndex> {
     u32::try_from(partition).ok().map(PartitionIndex)
 }
 
-/// The rest of a line.
+/// A cursor over the unparsed rest of a line.
 struct Rest<'a>(&'a str);
 
 impl<'a> Rest<'a> {
@@ -212,18 +213,18 @@ impl<'a> Rest<'a> {
     }
 
     fn demand(&mut self, wanted: char) -> Result<(), &'static str> {
-        if self.next_is(wanted) { Ok(()) } else { Err("no JSON of an operation") }
+        if self.next_is(wanted) { Ok(()) } else { Err("malformed operation JSON") }
     }
 
-    /// A string without escapes.
+    /// Parses a string without escapes.
     fn text(&mut self) -> Result<&'a str, &'static str> {
         self.demand('"')?;
-        let (text, rest) = self.0.split_once('"').ok_or("a text has no end")?;
+        let (text, rest) = self.0.split_once('"').ok_or("unterminated string")?;
         self.0 = rest.trim_start();
         Ok(text)
     }
 
-    /// A whole number, or `null`.
+    /// Parses an unsigned integer, or `null`.
     fn number(&mut self) -> Result<Option<u64>, &'static str> {
         if let Some(rest) = self.0.strip_prefix("null") {
             self.0 = rest.trim_start();
@@ -232,7 +233,7 @@ impl<'a> Rest<'a> {
         let end = self.0.find(|c: char| !c.is_ascii_digit()).unwrap_or(self.0.len());
         let (digits, rest) = self.0.split_at(end);
         self.0 = rest.trim_start();
-        digits.parse().map(Some).map_err(|_| "no whole number of 64 bits")
+        digits.parse().map(Some).map_err(|_| "expected an unsigned 64-bit integer")
     }
 
     fn rows(&mut self) -> Result<Vec<Row>, &'static str> {
@@ -246,7 +247,7 @@ impl<'a> Rest<'a> {
             self.demand('[')?;
             loop {
                 let number = self.number()?;
-                *row.0.get_mut(row.1).ok_or("a row is too long")? = number;
+                *row.0.get_mut(row.1).ok_or("too many fields in a row")? = number;
                 row.1 += 1;
                 if !self.next_is(',') {
                     break;
@@ -282,23 +283,26 @@ mod tests {
     #[test]
     fn what_is_no_operation_is_refused() {
         for (line, what) in [
-            ("", "no JSON of an operation"),
-            (r#"{"client":1,"begun":1,"ended":1}"#, "nothing was done"),
-            (r#"{"begun":1,"ended":1,"assign":[]}"#, "no client"),
+            ("", "malformed operation JSON"),
+            (r#"{"client":1,"begun":1,"ended":1}"#, "missing operation field"),
+            (r#"{"begun":1,"ended":1,"assign":[]}"#, "missing or invalid client field"),
             (
                 r#"{"client":1,"begun":1,"ended":1,"assign":[]} x"#,
-                "something follows the operation",
+                "trailing characters after the operation",
             ),
-            (r#"{"client":-1"#, "no whole number of 64 bits"),
+            (r#"{"client":-1"#, "expected an unsigned 64-bit integer"),
             (
                 r#"{"client":1,"begun":1,"ended":1,"poll":[[0,1]]}"#,
-                "a row has other numbers than this operation needs",
+                "a row has the wrong fields for this operation",
             ),
-            (r#"{"client":1,"begun":1,"ended":1,"poll":[[0,1,2,3]]}"#, "a row is too long"),
-            (r#"{"client":1,"begun":1,"ended":1,"assign":[],"poll":[]}"#, "two operations in one"),
+            (r#"{"client":1,"begun":1,"ended":1,"poll":[[0,1,2,3]]}"#, "too many fields in a row"),
+            (
+                r#"{"client":1,"begun":1,"ended":1,"assign":[],"poll":[]}"#,
+                "more than one operation on the line",
+            ),
             (
                 r#"{"client":1,"begun":1,"ended":1,"send":[],"outcome":"lost"}"#,
-                "an outcome that does not exist",
+                "unknown outcome value",
             ),
         ] {
             assert_eq!(Operation::parse_line(line).unwrap_err().what, what, "{line}");

@@ -1,8 +1,8 @@
-//! The operations of clients, and their outcomes.
+//! Client operations and their outcomes.
 
 use ottla_types::{MonoTime, Offset, PartitionIndex};
 
-/// Number of a client, which does one operation after another.
+/// The id of a client. A client performs one operation at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u32);
 
@@ -10,16 +10,16 @@ pub struct ClientId(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Value(pub u64);
 
-/// One operation of a client. The operations of a client are in their order.
+/// One client operation. A history lists each client's operations in the order it performed them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The client.
     pub client: ClientId,
-    /// When it began.
+    /// When the operation started.
     pub begun: MonoTime,
-    /// When its outcome was known.
+    /// When the outcome became known.
     pub ended: MonoTime,
-    /// What the client did.
+    /// The kind of operation, with its data.
     pub deed: Deed,
 }
 
@@ -27,47 +27,47 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deed {
-    /// Sent records.
+    /// The client sent records.
     Send(Vec<Sent>, Outcome),
-    /// Read records, in this order.
+    /// The client read records, in this order.
     Poll(Vec<Read>),
-    /// Starts to read at another position: after a seek, or when its group assigned other partitions to it.
+    /// The client starts reading at a new position, after a seek or after its group assigned it different partitions.
     Assign,
-    /// Committed offsets for its group.
+    /// The client committed offsets for its group.
     Commit(Vec<(PartitionIndex, Offset)>, Outcome),
-    /// Read the committed offsets of its group.
+    /// The client fetched its group's committed offsets.
     Committed(Vec<(PartitionIndex, Offset)>),
 }
 
 /// A record that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// Its partition.
+    /// The partition.
     pub partition: PartitionIndex,
-    /// Its value.
+    /// The value.
     pub value: Value,
-    /// Its offset, if the answer has one.
+    /// The offset, if the response contains one.
     pub offset: Option<Offset>,
 }
 
 /// A record that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// Its partition.
+    /// The partition.
     pub partition: PartitionIndex,
-    /// Its offset.
+    /// The offset.
     pub offset: Offset,
-    /// Its value.
+    /// The value.
     pub value: Value,
 }
 
 /// Outcome of a send or commit, as far as the client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was acknowledged, so its effect must last.
+    /// The operation was acknowledged, so its effect must be durable.
     Acked,
-    /// It was refused, and has had no effect.
+    /// The operation was rejected and had no effect.
     Failed,
-    /// It may have taken effect, or may do so later.
+    /// The operation may have taken effect, or may do so later.
     Unknown,
 }

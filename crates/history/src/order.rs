@@ -8,10 +8,10 @@ use crate::operation::{ClientId, Deed, Operation, Outcome, Value};
 use crate::report::{Anomaly, Finding, Report};
 use crate::values::Known;
 
-/// The last offset of a client in a partition, and the operation that it was in.
+/// Each client's last offset per partition, and the index of the operation that contained it.
 type Last = HashMap<(ClientId, PartitionIndex), (Offset, usize)>;
 
-/// Finds clients whose offsets went back, or that skipped a record.
+/// Finds clients whose offsets moved backwards or that skipped a record.
 pub(crate) fn check(operations: &[Operation], known: &Known, report: &mut Report) {
     let (mut sent_last, mut read_last) = (Last::new(), Last::new());
     for (at, Operation { client, deed, .. }) in operations.iter().enumerate() {

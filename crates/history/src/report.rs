@@ -1,4 +1,4 @@
-//! The anomalies that were found: their numbers, and the first examples.
+//! The anomalies found in a history: their counts and first examples.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,12 +7,12 @@ use ottla_types::{Offset, PartitionIndex};
 
 use crate::operation::{ClientId, Value};
 
-/// Maximum number of examples of each anomaly; all of them are counted.
+/// Maximum number of examples kept per anomaly; all occurrences are counted.
 const EXAMPLES: usize = 20;
 
-/// Anomalies that a correct cluster does not show, with the names of Jepsen's checker where it has them.
+/// Anomalies that a correct cluster does not exhibit, named as in Jepsen's checker where it has an equivalent.
 ///
-/// "Int" means within one operation, where no reassignment can explain it.
+/// "Int" means within one operation, where a rebalance cannot explain the anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Anomaly {
@@ -24,28 +24,28 @@ pub enum Anomaly {
     Duplicate,
     /// One offset with two values.
     InconsistentOffsets,
-    /// A value was read although its send had failed for certain (G1a).
+    /// A value was read although its send definitely failed (G1a).
     AbortedRead,
     /// A value was read that was never sent.
     Phantom,
-    /// A later record of a client has a lower offset than an earlier one.
+    /// A client's later record has a lower offset than an earlier one.
     NonmonotonicSend,
-    /// The same within one operation.
+    /// A nonmonotonic send within one operation.
     IntNonmonotonicSend,
     /// A client read the same or an earlier offset again.
     NonmonotonicPoll,
-    /// The same within one operation.
+    /// A nonmonotonic poll within one operation.
     IntNonmonotonicPoll,
     /// A client skipped a record.
     PollSkip,
-    /// The same within one operation.
+    /// A skipped record within one operation.
     IntPollSkip,
-    /// A group's committed offset went back without a commit of that offset.
+    /// A group's committed offset moved backwards without a commit of that offset.
     LostCommit,
 }
 
 impl Anomaly {
-    /// Its name.
+    /// The anomaly's name in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::LostWrite => "lost-write",
@@ -65,18 +65,18 @@ impl Anomaly {
     }
 }
 
-/// One anomaly, with its place.
+/// One occurrence of an anomaly, with its location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The anomaly.
     pub anomaly: Anomaly,
-    /// The client of the operation that shows it.
+    /// The client whose operation exhibits the anomaly.
     pub client: ClientId,
-    /// Its partition.
+    /// The partition.
     pub partition: PartitionIndex,
-    /// Its offset, if it has one.
+    /// The offset, if known.
     pub offset: Option<Offset>,
-    /// The value, if it concerns one.
+    /// The value, if the anomaly concerns one.
     pub value: Option<Value>,
 }
 
@@ -84,13 +84,13 @@ pub struct Finding {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// Records that were acknowledged.
+    /// Number of acknowledged records.
     pub acked: u64,
-    /// Records that were refused for certain.
+    /// Number of records that were definitely rejected.
     pub failed: u64,
-    /// Records with an unknown outcome.
+    /// Number of records with an unknown outcome.
     pub unknown: u64,
-    /// Number of values by how often they were read, which shows whether delivery was exactly once.
+    /// Histogram of read counts: how many values were read n times. Shows whether delivery was exactly once.
     pub read_times: BTreeMap<u32, u64>,
     counts: BTreeMap<Anomaly, u64>,
     examples: Vec<Finding>,
@@ -102,7 +102,7 @@ impl Report {
         self.counts.get(&anomaly).copied().unwrap_or_default()
     }
 
-    /// The number of each anomaly that was found.
+    /// The count of each anomaly that was found.
     pub fn counts(&self) -> &BTreeMap<Anomaly, u64> {
         &self.counts
     }
@@ -112,7 +112,7 @@ impl Report {
         &self.examples
     }
 
-    /// Whether all anomalies that were found are allowed ones.
+    /// Whether every anomaly found is in `allowed`.
     pub fn is_clean_but_for(&self, allowed: &[Anomaly]) -> bool {
         self.counts.keys().all(|anomaly| allowed.contains(anomaly))
     }

@@ -1,4 +1,4 @@
-//! Checks for each value whether it is there, only once, and at the offset that was reported.
+//! Checks that each value is present exactly once, at the offset that was reported for it.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,21 +7,21 @@ use ottla_types::{Offset, PartitionIndex};
 use crate::operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
 use crate::report::{Anomaly, Finding, Report};
 
-/// Offsets of the records that clients have seen, sorted and without duplicates.
+/// Offsets of the records that clients have observed, sorted and deduplicated.
 pub(crate) type Known = BTreeMap<PartitionIndex, Vec<Offset>>;
 
-/// What is known of a value.
+/// The send outcome and the reads of one value.
 #[derive(Clone, Copy, Debug)]
 struct Fate {
     outcome: Option<Outcome>,
-    /// Its place, as it was first reported.
+    /// The first reported partition and offset.
     place: Option<(PartitionIndex, Offset)>,
     read_times: u32,
-    /// It was already reported as a duplicate.
+    /// Whether the value was already reported as a duplicate.
     is_duplicate: bool,
 }
 
-/// One report of a record's place: an acknowledgement or a read.
+/// One observation of a record's offset: an acknowledgement or a read.
 struct Sight {
     offset: Offset,
     value: Value,
@@ -124,7 +124,7 @@ fn note(fates: &mut HashMap<Value, Fate>, client: ClientId, read: &Read, report:
     }
 }
 
-/// Compares all reports of the same offset, and returns the offsets.
+/// Reports offsets observed with different values, and returns the distinct offsets.
 fn settle(partition: PartitionIndex, mut sights: Vec<Sight>, report: &mut Report) -> Vec<Offset> {
     // Each client reports its offsets in order, so this merges a few sorted runs.
     sights.sort_by_key(|sight| sight.offset);

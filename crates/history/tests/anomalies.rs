@@ -1,11 +1,11 @@
 //! The smallest history with each anomaly, and similar histories that are correct.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "test code fails by panicking")]
 
 use ottla_history::{Operation, check};
 
-/// Operations of clients, one on each line: `1 acked 0:7@3` means that client 1 has sent value 7 to partition 0, where
-/// it has offset 3.
+/// Parses a history with one operation per line: `1 acked 0:7@3` means that client 1 sent value 7 to partition 0, where
+/// it got offset 3.
 fn history(script: &str) -> Vec<Operation> {
     let line = |(at, line): (usize, &str)| {
         let mut words = line.split_ascii_whitespace();
@@ -76,10 +76,10 @@ fn each_anomaly_is_found() {
 fn what_is_allowed_is_not_found() {
     for script in [
         "",
-        // A record without an answer may be there or not.
+        // A record without a response may or may not be in the log.
         "1 unknown 0:7\n1 unknown 0:8\n2 poll 0:8@0",
         "1 failed 0:7\n1 acked 0:8@0\n2 poll 0:8@0",
-        // Control records take offsets without a value.
+        // Control records occupy offsets but have no value.
         "1 acked 0:7@0\n1 acked 0:8@2\n2 poll 0:7@0\n2 poll 0:8@2",
         // After an assignment a client may start at any offset.
         "1 acked 0:7@0 0:8@1\n2 poll 0:7@0 0:8@1\n2 assign\n2 poll 0:7@0",
@@ -107,7 +107,7 @@ fn a_report_counts_and_shows_examples() {
     assert!(report.is_clean_but_for(&[ottla_history::Anomaly::LostWrite]));
 }
 
-/// An algorithm that compares every record with every other one would not finish.
+/// A quadratic algorithm would not finish.
 #[test]
 fn millions_of_records_are_no_trouble() {
     use ottla_history::{ClientId, Deed, Outcome, Read, Sent, Value};

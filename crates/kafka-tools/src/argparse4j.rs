@@ -1,51 +1,50 @@
-//! Arguments in the style of Kafka's tools that are made of commands, as argparse4j reads them:
-//! `tool --option value command --option value`; long names may be abbreviated, `-bvalue` is
-//! `-b value`.
+//! An argparse4j-compatible parser for the Kafka tools that have subcommands:
+//! `tool --option value command --option value`. Long names may be abbreviated, and `-bvalue` means `-b value`.
 //!
-//! Not here: what the arguments mean, and the wrapping and spacing of argparse4j's texts.
+//! Each tool interprets its own arguments. The line wrapping and spacing of argparse4j's messages are not reproduced.
 
 use std::collections::HashMap;
 use std::fmt::Write;
 
 use crate::early_exit::EarlyExit;
 
-/// The kind of an argument's value.
+/// The type of an argument's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
-    /// Nothing.
+    /// No value: the argument is a flag.
     Nothing,
-    /// A text.
+    /// A string.
     Text,
-    /// A number of Java's `Integer`.
+    /// A Java `Integer`.
     Number,
-    /// One text or more.
+    /// One or more strings.
     Texts,
 }
 
-/// One argument.
+/// The definition of a command-line argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Argument {
-    /// Its names, the long one first, with dashes.
+    /// The argument's names, with dashes; the long name comes first.
     pub names: &'static [&'static str],
-    /// What it takes.
+    /// The type of its value.
     pub value: Value,
-    /// Whether it is required.
+    /// Whether the argument is required.
     pub required: bool,
-    /// What it is for.
+    /// The help text.
     pub about: &'static str,
 }
 
-/// An optional text.
+/// Defines an optional string argument.
 pub(crate) const fn text(names: &'static [&'static str], about: &'static str) -> Argument {
     Argument { names, value: Value::Text, required: false, about }
 }
 
-/// Without a value.
+/// Defines an argument that takes no value.
 pub(crate) const fn flag(names: &'static [&'static str], about: &'static str) -> Argument {
     Argument { names, value: Value::Nothing, required: false, about }
 }
 
-/// An optional number.
+/// Defines an optional integer argument.
 pub(crate) const fn number(names: &'static [&'static str], about: &'static str) -> Argument {
     Argument { names, value: Value::Number, required: false, about }
 }
@@ -55,34 +54,34 @@ pub(crate) const fn required(argument: Argument) -> Argument {
     Argument { required: true, ..argument }
 }
 
-/// The arguments of the tool, which come before the command, or those of a command.
+/// The definition of a subcommand, or of the tool itself, whose arguments precede the subcommand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Level {
-    /// The tool's name, or the command's.
+    /// The tool or subcommand name.
     pub name: &'static str,
-    /// What it is for.
+    /// The help text.
     pub about: &'static str,
-    /// Its arguments.
+    /// The accepted arguments.
     pub arguments: &'static [Argument],
-    /// Long names of arguments that exclude each other.
+    /// Long names of the mutually exclusive arguments.
     pub exclusive: &'static [&'static str],
-    /// Whether one of the exclusive arguments is required.
+    /// Whether one of the mutually exclusive arguments is required.
     pub one_required: bool,
 }
 
-/// A tool and its commands.
+/// The command-line syntax of a tool and its subcommands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grammar {
-    /// The tool itself.
+    /// The top-level command.
     pub tool: Level,
-    /// Its commands.
+    /// The subcommands.
     pub commands: &'static [Level],
 }
 
 /// Why a command line is not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// The user asked for help; this is the text.
+    /// The user requested help; holds the help text.
     Help(String),
     /// The command line is invalid.
     Wrong { usage: String, message: String },
@@ -91,28 +90,28 @@ pub(crate) enum Refused {
 /// A parsed command line.
 #[derive(Debug, Default)]
 pub(crate) struct Words {
-    /// The command.
+    /// The selected subcommand.
     pub command: &'static str,
     found: HashMap<&'static str, Vec<String>>,
 }
 
 impl Words {
-    /// Whether the argument with this long name is there.
+    /// Whether the argument with this long name is present.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.found.contains_key(name)
     }
 
-    /// Its value; the last one counts.
+    /// The argument's value; if it is repeated, the last value wins.
     pub(crate) fn one(&self, name: &str) -> Option<&str> {
         self.found.get(name)?.last().map(String::as_str)
     }
 
-    /// All its values.
+    /// All values of a repeated argument.
     pub(crate) fn all(&self, name: &str) -> Vec<&str> {
         self.found.get(name).into_iter().flatten().map(String::as_str).collect()
     }
 
-    /// Its value, a number.
+    /// The argument's value as an integer.
     pub(crate) fn number(&self, name: &str) -> Option<i32> {
         self.one(name)?.parse().ok()
     }
@@ -153,7 +152,7 @@ impl Grammar {
         Ok(read)
     }
 
-    /// How most tools end when a command line is not executed.
+    /// Converts a parse error or help request to the output and exit code that most tools use.
     pub(crate) fn exit(&self, refused: Refused) -> EarlyExit {
         match refused {
             Refused::Help(text) => EarlyExit::success(text.trim_end()),
@@ -163,7 +162,7 @@ impl Grammar {
         }
     }
 
-    /// An error that concerns no single argument.
+    /// Builds a usage error that is not tied to a single argument.
     pub(crate) fn refuse(&self, message: String) -> Refused {
         self.wrong(&self.tool, message)
     }
@@ -191,7 +190,7 @@ impl Grammar {
         }
     }
 
-    /// Parses arguments up to the first word that is not one.
+    /// Parses the options of one command and returns the arguments from the first non-option on.
     fn level<'w>(
         &self,
         level: &Level,
@@ -226,7 +225,7 @@ impl Grammar {
                 let names = names.join(", ");
                 return wrong(format!("ambiguous option: {name} could match {names}"));
             }
-            // After a single dash: a letter, followed by its value or by more letters.
+            // A short option, followed by its value or by more short options.
             Found::None if !word.starts_with("--") && word.is_char_boundary(2) => {
                 let (letter, more) = word.split_at(2);
                 let Found::One(argument) = find(level, letter) else {
@@ -318,7 +317,7 @@ impl Grammar {
     fn usage(&self, level: &Level) -> String {
         let mut line = format!("usage: {}", self.tool.name);
         if !self.is_tool(level) {
-            // In the usage, the tool's required arguments come before the command.
+            // A subcommand's usage line shows the tool's required arguments before the subcommand name.
             let names = self.tool.exclusive.iter().filter(|_| self.tool.one_required);
             let needed: Vec<_> =
                 names.filter_map(|name| of_name(&self.tool, name)).map(left).collect();
@@ -421,7 +420,7 @@ fn unrecognized(words: &[impl AsRef<str>]) -> String {
     format!("unrecognized arguments: '{}'", words.join(" "))
 }
 
-/// Whether a word is an option; a single dash and negative numbers are values.
+/// Whether an argument is an option. A single dash and negative numbers are values.
 fn is_option(word: &str) -> bool {
     word.strip_prefix('-').is_some_and(|rest| {
         !rest.is_empty() && !rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')

@@ -1,6 +1,6 @@
-//! Connects to the cluster with the settings of the tools' options and property files.
+//! Connects to the cluster using the configs from a tool's options and property files.
 //!
-//! Settings without a meaning for this client are ignored, as in Kafka's clients.
+//! Configs that this client does not support are ignored, as in Kafka's clients.
 
 use std::fs;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use ottla_types::ErrorCode;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::hash_order_by;
 
-/// Settings of a client, of a file and of the command line; later ones override earlier ones.
+/// Client configs from a file and from the command line; later entries override earlier ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Properties(Vec<(String, String)>);
 
 impl Properties {
-    /// Reads a file.
+    /// Loads a properties file.
     pub(crate) fn load(path: &str) -> ToolResult<Self> {
         let bytes = fs::read(path).map_err(|error| {
             let (class, message) = if error.kind() == std::io::ErrorKind::NotFound {
@@ -35,12 +35,12 @@ impl Properties {
         Ok(Self(entries.into_iter().map(|entry| (entry.key, entry.value)).collect()))
     }
 
-    /// Reads a file, if one is given.
+    /// Loads the file if a path is given; otherwise returns no configs.
     pub(crate) fn of_file(path: Option<&str>) -> ToolResult<Self> {
         path.map_or_else(|| Ok(Self::default()), Self::load)
     }
 
-    /// Adds `key=value` words; without `=` the value is empty.
+    /// Adds `key=value` pairs; without `=` the value is empty.
     pub(crate) fn extend(&mut self, words: &[&str]) {
         for word in words {
             let (key, value) = word.split_once('=').unwrap_or((word, ""));
@@ -48,22 +48,22 @@ impl Properties {
         }
     }
 
-    /// Sets one.
+    /// Sets a config.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.0.push((key.to_owned(), value.to_owned()));
     }
 
-    /// The value of one.
+    /// The last value set for `key`.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().rev().find(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
-    /// All settings; if a key is repeated, the last value applies.
+    /// All entries in order; if a key is repeated, the last value applies.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// All settings, with references resolved and with the login module of a JAAS file.
+    /// Returns the configs with references resolved and the login module from the JAAS file added.
     fn completed(&self) -> ToolResult<Self> {
         let texts = ottla_config::complete_client_settings(
             self.0.iter().cloned().collect(),
@@ -76,12 +76,12 @@ impl Properties {
         Ok(Self(texts.into_iter().collect()))
     }
 
-    /// Whether one is `true`, as Java reads it.
+    /// Whether the value of `key` is `true`, ignoring case as Java does.
     pub(crate) fn is_true(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A time in milliseconds.
+    /// Parses the value of `key` as a duration in milliseconds.
     pub(crate) fn millis(&self, key: &str) -> ToolResult<Option<Duration>> {
         let parse = |text: &str| {
             text.trim().parse().map(Duration::from_millis).map_err(|_| EarlyExit::Exception {
@@ -95,12 +95,12 @@ impl Properties {
     }
 }
 
-/// A client for these brokers.
+/// Creates a client for the given bootstrap servers.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
     options(bootstrap, &properties.completed()?, id).map(connected)
 }
 
-/// As [`client`], with the options of its producers and consumers.
+/// Like [`client`], but also returns the producer and consumer settings.
 pub(crate) fn client_and_settings(
     properties: &Properties,
     id: &str,
@@ -152,12 +152,12 @@ fn options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Cli
     Ok(options)
 }
 
-/// Like [`client`], for administrative calls. Errors in the settings are wrapped, as by Kafka's admin client.
+/// Creates an admin client. Config errors are wrapped in a `KafkaException`, as in Kafka's admin client.
 pub(crate) fn admin(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Admin> {
     admin_of(bootstrap, false, properties, id)
 }
 
-/// Like [`admin`], connected to brokers or to controllers.
+/// Like [`admin`], but bootstraps from controllers if `controllers` is set.
 pub(crate) fn admin_of(
     bootstrap: &str,
     controllers: bool,
@@ -179,19 +179,19 @@ pub(crate) fn admin_of(
     Ok(Admin::new(connected(options)))
 }
 
-/// The brokers, or the controllers if the tool is connected to those.
+/// Lists the brokers, or the controllers if the tool bootstrapped from controllers.
 pub(crate) async fn nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<Node>> {
     let mut nodes = described(admin, controllers).await?.brokers;
     hash_order_by(&mut nodes, 16, |node| node.id.to_wire().cast_unsigned());
     Ok(nodes)
 }
 
-/// Like [`nodes`], with the whole description of the cluster.
+/// Like [`nodes`], but returns the full cluster description.
 pub(crate) async fn described(admin: &Admin, controllers: bool) -> ToolResult<ClusterDescription> {
     if controllers {
         return Ok(admin.describe_controllers().await?);
     }
-    // Like Kafka's clients, request metadata first from brokers; controllers do not serve it.
+    // Kafka's clients send a Metadata request first, which controllers do not support.
     if admin.client().bootstrap().await?.range(ApiKey::Metadata).is_none() {
         let text = "The node does not support METADATA";
         return Err(EarlyExit::kafka(ErrorCode::UnsupportedVersion, text));

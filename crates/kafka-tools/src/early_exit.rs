@@ -1,42 +1,40 @@
-//! Early ends of a tool: with a usage text, with a message and exit code, or with an exception that the
-//! tool reports in its own format.
-//!
-//! Kafka's tools also print the stack trace of an exception; these do not.
+//! Early exits of a tool: with a usage message, with a message and exit code, or with an exception that the tool
+//! reports in its own format.
 
 use ottla_client::{ClientError, Refusal};
 use ottla_types::ErrorCode;
 
-/// Why a tool ends early.
+/// Why a tool exits early.
 #[derive(Debug)]
 pub(crate) enum EarlyExit {
-    /// Prints this text and the options on stderr, with exit code 1.
+    /// Prints this message and the option table to stderr, and exits with code 1.
     Usage(String),
-    /// Prints these texts on stdout and stderr, with this exit code.
+    /// Prints `out` to stdout and `err` to stderr, and exits with `code`.
     Exit { out: String, err: String, code: u8 },
-    /// An exception in Kafka's tool: its class, which some tools print, and its message.
+    /// An exception that Kafka's tool would throw: its class, which some tools print, and its message.
     Exception { class: String, message: String },
 }
 
-/// The result of a tool or of a part of it.
+/// The result of a tool or of one of its steps.
 pub(crate) type ToolResult<T> = Result<T, EarlyExit>;
 
 impl EarlyExit {
-    /// Ends the tool early with success.
+    /// Prints `out` to stdout and exits with code 0.
     pub(crate) fn success(out: impl Into<String>) -> Self {
         Self::Exit { out: out.into(), err: String::new(), code: 0 }
     }
 
-    /// Prints this text on stderr, with exit code 1.
+    /// Prints `err` to stderr and exits with code 1.
     pub(crate) fn stderr(err: impl Into<String>) -> Self {
         Self::Exit { out: String::new(), err: err.into(), code: 1 }
     }
 
-    /// Prints this text on stdout, with exit code 1.
+    /// Prints `out` to stdout and exits with code 1.
     pub(crate) fn stdout(out: impl Into<String>) -> Self {
         Self::Exit { out: out.into(), err: String::new(), code: 1 }
     }
 
-    /// Ends after a signal, with the exit code of a JVM that ends by it.
+    /// Exits silently with `code`, the exit code of a JVM terminated by the signal.
     pub(crate) fn signal(code: u8) -> Self {
         Self::Exit { out: String::new(), err: String::new(), code }
     }
@@ -52,7 +50,7 @@ impl EarlyExit {
         Self::Exception { class: class_of(code), message: message.into() }
     }
 
-    /// The `ExecutionException` of a failed call.
+    /// The `ExecutionException` that a failed admin call throws.
     pub(crate) fn of_future(failed: ClientError) -> Self {
         Self::from(failed).in_future()
     }
@@ -68,12 +66,12 @@ impl EarlyExit {
         }
     }
 
-    /// Whether it is the exception for this error code.
+    /// Whether this is the exception for the given error code.
     pub(crate) fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Exception { class, .. } if *class == class_of(code))
     }
 
-    /// The message of an exception.
+    /// The message, without the exception class.
     pub(crate) fn text(self) -> String {
         match self {
             Self::Usage(message) | Self::Exception { message, .. } => message,
@@ -81,7 +79,8 @@ impl EarlyExit {
         }
     }
 
-    /// For tools that catch exceptions: passes message and class to the tool's own handler.
+    /// Emulates a `catch` block: calls the handler with an exception's message and with `class: message`. Other exits
+    /// pass through.
     pub(crate) fn caught(self, end: impl FnOnce(String, String) -> Self) -> Self {
         match self {
             Self::Exception { class, message } => {
@@ -99,7 +98,7 @@ impl From<std::io::Error> for EarlyExit {
     }
 }
 
-/// Errors of joptsimple: an exception, unless the tool prints its usage instead.
+/// A joptsimple error becomes an exception, unless the tool maps it to a usage error.
 impl From<String> for EarlyExit {
     fn from(message: String) -> Self {
         Self::Exception { class: "joptsimple.OptionException".to_owned(), message }
@@ -133,7 +132,7 @@ impl From<ClientError> for EarlyExit {
     }
 }
 
-/// The exception for an error code in a response.
+/// Fails with the matching exception if a response's error code is not zero.
 pub(crate) fn refuse(code: i16, message: Option<&str>) -> ToolResult<()> {
     if code == 0 {
         return Ok(());
@@ -148,7 +147,7 @@ pub(crate) fn uncaught(class: &str, message: &str) -> EarlyExit {
     EarlyExit::stderr(format!("Exception in thread \"main\" {class}: {message}"))
 }
 
-/// The joptsimple exception class for an error text.
+/// The uncaught joptsimple exception for a parser error message.
 pub(crate) fn option_exception(text: &str) -> EarlyExit {
     let class = if text.ends_with("is not a recognized option") {
         "UnrecognizedOptionException"
@@ -164,7 +163,7 @@ pub(crate) fn option_exception(text: &str) -> EarlyExit {
     uncaught(&format!("joptsimple.{class}"), text)
 }
 
-/// The exception of Kafka's client for an error.
+/// The exception class that Kafka's client uses for an error code.
 pub(crate) fn class_of(code: ErrorCode) -> String {
     let name = match code {
         ErrorCode::UnknownServerError => "UnknownServerException".to_owned(),
@@ -191,8 +190,8 @@ pub(crate) fn class_of(code: ErrorCode) -> String {
     format!("org.apache.kafka.common.errors.{name}")
 }
 
-/// The message for an error code that the broker sent without a message: that of Kafka's client where scripts may
-/// depend on it, else Ottla's own.
+/// The message for an error code that the broker sent without one: Kafka's message where scripts may depend on it,
+/// otherwise Ottla's.
 pub(crate) fn message_of(code: ErrorCode) -> String {
     match code {
         ErrorCode::UnknownTopicOrPartition => "This server does not host this topic-partition.",

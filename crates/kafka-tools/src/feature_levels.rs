@@ -3,8 +3,8 @@
 
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 
-/// The metadata version of a release such as `4.0`, or of a name such as `4.0-IV1`; the error is
-/// Kafka's text. Unstable versions are only found by their full name, and only if `unstable` is set.
+/// Resolves a release such as `4.0`, or a name such as `4.0-IV1`, to its metadata version; the error is Kafka's
+/// message. Unstable versions are only found by their full name, and only if `unstable` is set.
 pub(crate) fn release(text: &str, unstable: bool) -> Result<MetadataVersion, String> {
     let newest = if unstable { NEWEST } else { MetadataVersion::LATEST.level() };
     let found = MetadataVersion::parse(text).filter(|version| {
@@ -23,7 +23,7 @@ pub(crate) fn release(text: &str, unstable: bool) -> Result<MetadataVersion, Str
     })
 }
 
-/// Splits `feature=level`; the error is Kafka's text.
+/// Parses `feature=level`; the error is Kafka's message.
 pub(crate) fn name_and_level(text: &str) -> Result<(&str, i16), String> {
     let wrong = |why: &str| format!("Can't parse feature=level string {text}: {why}");
     let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
@@ -33,7 +33,7 @@ pub(crate) fn name_and_level(text: &str) -> Result<(&str, i16), String> {
     Ok((name.trim(), number))
 }
 
-/// The version with this level, if the release of these tools knows it.
+/// The metadata version with this feature level, if it exists in Kafka 4.3.
 pub(crate) fn of_level(level: i16) -> Option<MetadataVersion> {
     MetadataVersion::from_level(level).filter(|version| version.level() <= NEWEST)
 }

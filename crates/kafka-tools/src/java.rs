@@ -1,5 +1,5 @@
-//! Behaviour of Java and Scala that shows in the tools' output: the order of hash maps, the format of numbers, regular
-//! expressions for topics.
+//! Java and Scala behaviour that is visible in the tools' output: hash map iteration order, number formatting, and
+//! topic regexes.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,13 @@ pub(crate) fn partition_hash(topic: &str, partition: PartitionIndex) -> u32 {
     (31 + partition.0).wrapping_mul(31).wrapping_add(hash(topic))
 }
 
-/// Iteration order of a `HashMap` with this capacity. Keys in the same bucket stay in insertion order.
+/// Sorts `items` into the iteration order of a `HashMap` with this initial capacity. Keys in the same bucket stay in
+/// insertion order.
 pub(crate) fn hash_order<T>(items: &mut [T], capacity: usize, key: impl Fn(&T) -> &str) {
     hash_order_by(items, capacity, |item| hash(key(item)));
 }
 
-/// Like [`hash_order`], for keys with these hashes.
+/// Like [`hash_order`], with a custom hash function.
 pub(crate) fn hash_order_by<T>(items: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
     let mut size = capacity.max(1).next_power_of_two();
     while size * 3 / 4 < items.len() {
@@ -37,18 +38,19 @@ pub(crate) fn hash_order_by<T>(items: &mut [T], capacity: usize, hash: impl Fn(&
     });
 }
 
-/// Iteration order of an immutable Scala set or map, for distinct keys in insertion order.
+/// Sorts distinct keys, given in insertion order, into the iteration order of an immutable Scala set or map.
 pub(crate) fn scala_order(keys: Vec<String>) -> Vec<String> {
     let room = keys.len();
     scala_part(keys, room)
 }
 
-/// Like [`scala_order`], for the keys that are left after filtering a collection that had the keys `all`.
+/// Like [`scala_order`], for the keys that remain after filtering a collection of `original_len` keys.
 pub(crate) fn scala_part(keys: Vec<String>, all: usize) -> Vec<String> {
     if all <= 4 { keys } else { scala_tree(keys, 0) }
 }
 
-/// Order of the keys below a node of a large collection's hash trie: first single keys, then those of child nodes.
+/// Orders the keys under one node of a large collection's hash trie: the node's own keys first, then the keys of its
+/// children.
 fn scala_tree(keys: Vec<String>, level: u32) -> Vec<String> {
     let mut places: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for key in keys {
@@ -63,7 +65,7 @@ fn scala_tree(keys: Vec<String>, level: u32) -> Vec<String> {
     alone.into_iter().flatten().chain(below).collect()
 }
 
-/// `Hashing.improve` of a text's hash.
+/// `Hashing.improve` applied to a string's hash code.
 fn scala_hash(text: &str) -> u32 {
     let hash = hash(text);
     let hash = hash.wrapping_add(!(hash << 9));
@@ -99,7 +101,7 @@ pub(crate) fn double(value: f64) -> String {
 pub(crate) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim();
     let plain = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
-    // Words that Rust accepts and Java does not.
+    // Excludes spellings such as `inf`, which Rust accepts and Java does not.
     let digits =
         plain.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit() || c == '.');
     match text.trim_start_matches(['+', '-']) {
@@ -110,12 +112,12 @@ pub(crate) fn parse_double(text: &str) -> Option<f64> {
     }
 }
 
-/// Topic filter of options such as `kafka-topics --topic`.
+/// The topic filter for options such as `kafka-topics --topic`.
 #[derive(Debug)]
 pub(crate) struct IncludeList(Regex);
 
 impl IncludeList {
-    /// Parses a comma-separated list of expressions.
+    /// Parses a comma-separated list of regular expressions.
     pub(crate) fn new(text: &str) -> ToolResult<Self> {
         let quotes = ['"', '\''];
         let text = text.trim().replace(',', "|").replace(' ', "");
@@ -133,7 +135,7 @@ impl IncludeList {
     }
 }
 
-/// Kafka's internal topics.
+/// Whether `topic` is one of Kafka's internal topics.
 pub(crate) fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
@@ -146,7 +148,7 @@ mod tests {
     fn hashes_are_javas() {
         assert_eq!(hash("hello"), 99_162_322);
         assert_eq!(hash(""), 0);
-        // As Java 17 prints the keys of such maps.
+        // The expected orders were printed by Java 17.
         let mut items = ["retention.ms", "cleanup.policy", "a", "b", "flush.ms", "ü"];
         hash_order(&mut items, 16, |item| item);
         assert_eq!(items, ["a", "cleanup.policy", "b", "flush.ms", "retention.ms", "ü"]);
@@ -164,7 +166,7 @@ mod tests {
 
     #[test]
     fn sets_of_scala() {
-        // As Scala 2.13's `HashSet` yields them.
+        // The expected orders are those of Scala 2.13's `HashSet`.
         for (came, expected) in [
             ("d c b a", "d c b a"),
             ("a b c d e f", "e f a b c d"),

@@ -1,28 +1,28 @@
-//! Dates and durations as Java reads and prints them.
+//! Parses and formats dates and durations as Java does.
 
 use chrono::{DateTime, Local, Utc};
 
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// Milliseconds since 1970.
+/// The current time in milliseconds since the Unix epoch.
 pub(crate) fn now() -> i64 {
     Utc::now().timestamp_millis()
 }
 
-/// A moment in this machine's time zone, by a valid format of `strftime`.
+/// Formats a timestamp in the local time zone. `format` must be a valid `strftime` format.
 pub(crate) fn local(millis: i64, format: &str) -> String {
     let time = DateTime::from_timestamp_millis(millis).map(|time| time.with_timezone(&Local));
     time.map_or_else(|| millis.to_string(), |time| time.format(format).to_string())
 }
 
-/// A moment as `ZonedDateTime` prints it in UTC.
+/// Formats a timestamp like a `ZonedDateTime` in UTC.
 pub(crate) fn utc(millis: i64) -> String {
     let time = DateTime::from_timestamp_millis(millis).unwrap_or_default();
     let text = time.format("%Y-%m-%dT%H:%M:%S%.3f").to_string();
     format!("{}Z[UTC]", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Translates a pattern of `SimpleDateFormat`.
+/// Translates a `SimpleDateFormat` pattern to a `strftime` format.
 pub(crate) fn strftime(pattern: &str) -> ToolResult<String> {
     const FIELDS: &str = "yyyy=%Y yy=%y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a HH=%H H=%-H hh=%I h=%-I \
                           a=%p mm=%M ss=%S SSS=%3f Z=%z XX=%z XXX=%:z";
@@ -45,7 +45,8 @@ pub(crate) fn strftime(pattern: &str) -> ToolResult<String> {
     Ok(format)
 }
 
-/// `YYYY-MM-DDThh:mm:ss.sss`, then nothing (UTC), `Z`, or an offset such as `+02:00`.
+/// Parses `YYYY-MM-DDThh:mm:ss.sss` to epoch milliseconds. An optional `Z` or an offset such as `+02:00` may follow;
+/// the default is UTC.
 pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
     let wrong = |what: &str| EarlyExit::Exception {
         class: "java.lang.RuntimeException".to_owned(),
@@ -59,7 +60,7 @@ pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
     let parsed = || {
         let (seconds, rest) = text.split_once('.')?;
         let (millis, zone) = rest.find(['+', '-', 'Z']).map_or((rest, "Z"), |at| rest.split_at(at));
-        // To Java `.5` is five milliseconds, not a fraction.
+        // Java parses `.5` as five milliseconds, not as a fraction.
         let millis: i64 = millis.parse().ok().filter(|_| millis.len() <= 3)?;
         let time = DateTime::parse_from_str(&format!("{seconds}{zone}"), "%Y-%m-%dT%H:%M:%S%#z");
         Some(time.ok()?.timestamp_millis() + millis)
@@ -67,7 +68,7 @@ pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
     parsed().ok_or_else(|| wrong(&format!("Unparseable date: \"{text}\"")))
 }
 
-/// `PnDTnHnMn.nS`, in milliseconds, as `java.time.Duration` reads it.
+/// Parses `PnDTnHnMn.nS` to milliseconds, like `java.time.Duration`.
 pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
     let parsed = || -> Option<i64> {
         let upper = text.to_uppercase();
@@ -91,7 +92,10 @@ pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
         };
         read(days, &[('D', 86_400_000.0)])?;
         read(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-        #[expect(clippy::cast_possible_truncation, reason = "saturates, as centuries may")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "the cast saturates, which is fine for huge durations"
+        )]
         Some((sign * millis) as i64)
     };
     parsed().ok_or_else(|| EarlyExit::Exception {

@@ -1,8 +1,8 @@
-//! Options in the style of Kafka's tools, as joptsimple reads them: `--name value`, `--name=value`,
-//! `-name value`; an argument may look like an option; other words are ignored.
+//! A joptsimple-compatible option parser: `--name value`, `--name=value` or `-name value`. An option's argument may
+//! itself look like an option; positional arguments are ignored.
 //!
-//! Each tool defines the meaning of its options and their valid combinations. Abbreviations are
-//! not supported, since none of the tools allows them.
+//! Each tool defines the meaning of its options and their valid combinations. Abbreviations are not supported, since
+//! none of the tools allows them.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -10,31 +10,31 @@ use std::fmt::Write;
 /// The kind of an option's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Argument {
-    /// Nothing.
+    /// No argument.
     None,
-    /// A required argument, with its name in the usage.
+    /// A required argument, with its placeholder in the usage message.
     Required(&'static str),
     /// An optional argument.
     Optional(&'static str),
 }
 
-/// One option of a tool.
+/// The definition of a tool option.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OptionSpec {
-    /// Its name, without dashes.
+    /// The option's name, without dashes.
     pub name: &'static str,
-    /// What it takes.
+    /// The argument it takes.
     pub argument: Argument,
-    /// What it is for.
+    /// The help text.
     pub about: &'static str,
 }
 
-/// An option without argument.
+/// Defines an option that takes no argument.
 pub(crate) const fn flag(name: &'static str, about: &'static str) -> OptionSpec {
     OptionSpec { name, argument: Argument::None, about }
 }
 
-/// An option with an argument.
+/// Defines an option with a required argument.
 pub(crate) const fn with_argument(
     name: &'static str,
     what: &'static str,
@@ -56,7 +56,7 @@ const HELP: [OptionSpec; 2] =
     [flag("help", "Print usage information."), flag("version", "Display Kafka version.")];
 
 impl Options {
-    /// Parses a command line; errors have the texts of joptsimple.
+    /// Parses a command line; error messages match joptsimple's.
     pub(crate) fn parse(known: &[OptionSpec], arguments: &[String]) -> Result<Self, String> {
         let mut options = Self { empty: arguments.is_empty(), ..Self::default() };
         let mut left = arguments.iter();
@@ -136,17 +136,17 @@ impl Options {
         self.found.get(name).into_iter().flatten().flatten().map(String::as_str).collect()
     }
 
-    /// The given ones of these options, in the order of the command line, with repetitions.
+    /// The options among `names` that are present, in command-line order, with repetitions.
     pub(crate) fn in_order(&self, names: &[&str]) -> Vec<&'static str> {
         self.order.iter().copied().filter(|name| names.contains(name)).collect()
     }
 
-    /// The first of these options that is given.
+    /// The first option in `names` that is present.
     pub(crate) fn any_of<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
         names.iter().copied().find(|name| self.has(name))
     }
 
-    /// Number of these options that are given.
+    /// How many of these options are present.
     pub(crate) fn count(&self, names: &[&str]) -> usize {
         names.iter().filter(|name| self.has(name)).count()
     }
@@ -182,7 +182,7 @@ impl Options {
     }
 }
 
-/// The table of options, two columns.
+/// Formats the two-column option table.
 pub(crate) fn usage(known: &[OptionSpec]) -> String {
     let mut rows: Vec<(String, &str)> = known
         .iter()

@@ -1,6 +1,6 @@
-//! Reads JSON files of the tools. Errors have the texts of Kafka's reader, and a line number.
+//! Reads the tools' JSON input files. Error messages match Kafka's, with a line number added.
 //!
-//! A comma after the last element is ignored: it is easily left there when lines are removed.
+//! Trailing commas are ignored, since they are easily left over when lines are removed.
 
 use ottla_client::TopicPartition;
 use ottla_console::read_text;
@@ -14,35 +14,35 @@ use crate::early_exit::{EarlyExit, ToolResult};
 pub(crate) struct Document {
     /// The parsed JSON.
     pub value: Value,
-    /// Its name.
+    /// The file's path.
     path: String,
-    /// Line numbers of the objects in its lists.
+    /// The line number of each object in the arrays of the top-level object.
     lines: Vec<usize>,
 }
 
 /// Why a file cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileError {
-    /// It cannot be read; the text follows the file's name in a message.
+    /// The file could not be read; in a message, this string follows the file name.
     Io(String),
-    /// It is not valid JSON, and why.
+    /// The file is not valid JSON; holds the parser's error.
     Syntax(String),
 }
 
 impl Document {
-    /// Reads a file.
+    /// Reads and parses a file.
     pub(crate) fn load(path: &str) -> Result<Self, FileError> {
         Self::parse(path, &read_text(path).map_err(FileError::Io)?).map_err(FileError::Syntax)
     }
 
-    /// Parses the text of a file.
+    /// Parses the contents of a file.
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, String> {
         let (text, lines) = scan(text);
         let value = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
         Ok(Self { value, path: path.to_owned(), lines })
     }
 
-    /// Adds the line of the element with this index to an error.
+    /// Appends the file name and the line number of the array element at this index to an exception's message.
     pub(crate) fn at(&self, element: usize, exit: EarlyExit) -> EarlyExit {
         match (exit, self.lines.get(element)) {
             (EarlyExit::Exception { class, message }, Some(line)) => EarlyExit::Exception {
@@ -54,7 +54,7 @@ impl Document {
     }
 }
 
-/// The text without trailing commas, and the line numbers of the objects in its lists.
+/// Blanks out trailing commas, and collects the line number of each object in the arrays of the top-level object.
 fn scan(text: &str) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = text.as_bytes().to_vec();
     let (mut line, mut depth, mut quoted, mut escaped) = (1, 0_usize, false, false);
@@ -90,19 +90,19 @@ fn scan(text: &str) -> (Vec<u8>, Vec<usize>) {
     (bytes, lines)
 }
 
-/// The exception of Kafka's reader for an invalid value.
+/// The `JsonMappingException` that Kafka throws for an invalid value.
 pub(crate) fn mapping(message: String) -> EarlyExit {
     let class = "com.fasterxml.jackson.databind.JsonMappingException".to_owned();
     EarlyExit::Exception { class, message }
 }
 
-/// The exception of a command for a file without usable contents.
+/// The `AdminOperationException` that Kafka throws for a file with unusable contents.
 pub(crate) fn operation(message: impl Into<String>) -> EarlyExit {
     let class = "org.apache.kafka.tools.AdminOperationException".to_owned();
     EarlyExit::Exception { class, message: message.into() }
 }
 
-/// A required field.
+/// Returns a required field.
 pub(crate) fn field<'v>(value: &'v Value, name: &str) -> ToolResult<&'v Value> {
     let object = value
         .as_object()
@@ -110,24 +110,24 @@ pub(crate) fn field<'v>(value: &'v Value, name: &str) -> ToolResult<&'v Value> {
     object.get(name).ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
 }
 
-/// An `Integer`.
+/// Decodes an `Integer`.
 pub(crate) fn integer(value: &Value) -> ToolResult<i32> {
     let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
     number.ok_or_else(|| mapping(format!("Expected `Integer` value, received {value}")))
 }
 
-/// A `String`.
+/// Decodes a `String`.
 pub(crate) fn text(value: &Value) -> ToolResult<String> {
     let text = value.as_str().map(str::to_owned);
     text.ok_or_else(|| mapping(format!("Expected `String` value, received {value}")))
 }
 
-/// A partition, from its topic and its number.
+/// Decodes an object with `topic` and `partition` fields.
 pub(crate) fn partition(value: &Value) -> ToolResult<TopicPartition> {
     partition_of(&text(field(value, "topic")?)?, integer(field(value, "partition")?)?)
 }
 
-/// The partition of a topic with this number.
+/// Builds a `TopicPartition`, rejecting a negative partition number.
 pub(crate) fn partition_of(topic: &str, partition: i32) -> ToolResult<TopicPartition> {
     let index = PartitionIndex::from_wire(partition);
     let index = index
@@ -135,13 +135,13 @@ pub(crate) fn partition_of(topic: &str, partition: i32) -> ToolResult<TopicParti
     Ok(TopicPartition::new(topic, index))
 }
 
-/// The elements of an array.
+/// Returns the elements of an array.
 pub(crate) fn array(value: &Value) -> ToolResult<&[Value]> {
     let array = value.as_array().map(Vec::as_slice);
     array.ok_or_else(|| mapping(format!("Expected JSON array, received {value}")))
 }
 
-/// The elements of a list, all of the same type.
+/// Like [`array`], with the error message that Kafka uses for typed lists.
 pub(crate) fn list(value: &Value) -> ToolResult<&[Value]> {
     let list = value.as_array().map(Vec::as_slice);
     list.ok_or_else(|| mapping(format!("Expected `JSON array` value, received {value}")))

@@ -1,4 +1,5 @@
-//! Latencies in whole milliseconds, as Kafka's measuring tools have them; every one counts, where those take samples.
+//! A latency histogram in whole milliseconds, the resolution of Kafka's performance tools. It records every latency,
+//! whereas Kafka's tools sample.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ impl Latencies {
         self.0.keys().next_back().copied().unwrap_or_default()
     }
 
-    /// The one that so many thousandths of all stand before.
+    /// The latency at this quantile, given in thousandths: 999 is the 99.9th percentile.
     pub(crate) fn at(&self, thousandths: u64) -> u64 {
         let (before, mut seen) = (self.count() * thousandths / 1000, 0);
         let found = self.0.iter().find(|(_, times)| {

@@ -1,10 +1,11 @@
-//! Kafka's tools by their names: `ottla`, called through a link `kafka-topics.sh`, is that tool.
+//! Drop-in replacements for Kafka's command-line tools: when `ottla` is invoked through a link named `kafka-topics.sh`,
+//! it acts as that tool.
 //!
-//! Flags, output and exit codes are those of Kafka 4.3's tools; `crates/conformance/tests/it/names.rs`
-//! runs both and compares. Differences: the usage texts, and no stack traces.
+//! Flags, output and exit codes match Kafka 4.3's tools; `crates/conformance/tests/it/names.rs` runs both and compares
+//! them. The usage messages differ, and there are no stack traces.
 //!
-//! `ottla`'s own commands are not available under these names. Called by the name of a Kafka script that is not
-//! supported, the binary reports that the tool is missing, and does not parse the arguments as its own.
+//! `ottla`'s own commands are not available under these names. When invoked as an unsupported Kafka script, the binary
+//! reports that the tool is missing instead of parsing the arguments as its own.
 
 #![doc = include_str!("../README.md")]
 
@@ -30,7 +31,7 @@ use output::{print_error, print_line};
 
 pub use tools::{Disk, FormatOrder, OrderedVoters};
 
-/// A tool of Kafka's.
+/// A Kafka command-line tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tool {
     /// `kafka-acls`
@@ -99,7 +100,7 @@ pub enum Tool {
     Measure(Measure),
 }
 
-/// A tool of Kafka's that measures.
+/// A Kafka performance test tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Measure {
     /// `kafka-producer-perf-test`
@@ -156,15 +157,15 @@ const UNSUPPORTED: [&str; 3] =
 const VERSION: &str = "4.3.1";
 
 impl Tool {
-    /// The names of all tools, in order.
+    /// The names of all tools, in alphabetical order.
     pub fn names() -> impl Iterator<Item = &'static str> {
         TOOLS.into_iter().map(|(name, _)| name)
     }
 
-    /// The tool for a program name.
+    /// Looks up the tool for a program name.
     ///
     /// # Errors
-    /// The message for a Kafka script that is not supported.
+    /// Returns a message for the user if the name is that of an unsupported Kafka script.
     pub fn of_name(program: &OsStr) -> Result<Option<Self>, String> {
         let Some(name) = Path::new(program).file_name().and_then(OsStr::to_str) else {
             return Ok(None);
@@ -177,7 +178,7 @@ impl Tool {
         Ok(TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool))
     }
 
-    /// Runs it with these arguments, without the program's name; the value is its exit code.
+    /// Runs the tool and returns its exit code. `arguments` excludes the program name.
     pub async fn run(self, arguments: Vec<OsString>, disk: &dyn Disk) -> u8 {
         let arguments: Vec<String> =
             arguments.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -187,14 +188,14 @@ impl Tool {
 }
 
 impl Measure {
-    /// As [`Tool::run`].
+    /// Like [`Tool::run`].
     pub async fn run(self, arguments: &[String]) -> u8 {
         let (options, result) = tools::measure(self, arguments).await;
         exit_code(options, result)
     }
 }
 
-/// Prints why a tool ended early, and returns its exit code.
+/// Prints the output of an early exit, if any, and returns the tool's exit code.
 fn exit_code(options: &[OptionSpec], result: ToolResult<()>) -> u8 {
     match result {
         Ok(()) => 0,
@@ -241,13 +242,19 @@ mod tests {
         assert_eq!(tool("kafka-topics"), Some(Tool::Topics));
         let page = include_str!("../../../docs/kafka-tools.md");
         for (name, _) in TOOLS {
-            assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the page");
+            assert!(
+                page.contains(&format!("| `{name}` |")),
+                "{name} is missing from docs/kafka-tools.md"
+            );
         }
         for other in ["ottla", "kafka-topic", "kafka-topics.bat", "/kafka-topics/ottla", ""] {
             assert_eq!(tool(other), None, "{other}");
         }
         for name in UNSUPPORTED {
-            assert!(!TOOLS.iter().any(|(known, _)| *known == name), "{name} is here");
+            assert!(
+                !TOOLS.iter().any(|(known, _)| *known == name),
+                "{name} is listed as both supported and unsupported"
+            );
             let said = Tool::of_name(OsStr::new(&format!("/bin/{name}.sh"))).unwrap_err();
             assert!(said.contains(name), "{said}");
         }

@@ -11,7 +11,7 @@ use ottla_console::unknown_topic;
 
 use crate::output::print_error;
 
-/// Reports which of these topics do not exist. A name may be followed by a colon and partitions.
+/// Prints a hint for each of these topics that does not exist. A name may be followed by a colon and partitions.
 pub(crate) async fn hint_missing<'a>(client: &Client, topics: impl IntoIterator<Item = &'a str>) {
     let names = topics.into_iter().map(|name| name.split(':').next().unwrap_or(name));
     let names: BTreeSet<&str> = names.filter(|name| is_name(name)).collect();
@@ -31,13 +31,13 @@ pub(crate) async fn hint_missing<'a>(client: &Client, topics: impl IntoIterator<
     }
 }
 
-/// Whether a text is a topic name, and not a regular expression.
+/// Whether a string is a topic name rather than a regular expression.
 fn is_name(text: &str) -> bool {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     !text.is_empty() && text.chars().all(plain)
 }
 
-/// Time limit of the request for topics; without an answer there is no hint.
+/// Timeout of the Metadata request; if it expires, no hint is printed.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of topics that are reported.
 const SHOWN_MAX: usize = 20;

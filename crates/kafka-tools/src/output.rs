@@ -1,4 +1,4 @@
-//! Prints on stdout and stderr, without the formats of `ottla`'s own commands.
+//! Plain output to stdout and stderr, without the formatting of `ottla`'s own commands.
 
 use std::io::Write;
 
@@ -9,7 +9,7 @@ pub(crate) fn print_line(line: &str) {
     let _ = out.flush();
 }
 
-/// Prints bytes on stdout; returns false if it is closed.
+/// Writes bytes to stdout; returns false if stdout is closed.
 pub(crate) fn print_bytes(bytes: &[u8]) -> bool {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).is_ok()
@@ -20,13 +20,13 @@ pub(crate) fn print_error(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
-/// A word with a capital first letter, as Kafka's tools print the types of groups.
+/// Capitalizes the first letter and lowercases the rest, as Kafka's tools print group types.
 pub(crate) fn capitalized(word: &str) -> String {
     let (first, rest) = word.split_at_checked(1).unwrap_or((word, ""));
     format!("{}{}", first.to_uppercase(), rest.to_lowercase())
 }
 
-/// Prints a table whose cells are padded to their column and end with a tab.
+/// Prints a table in which each cell is padded to the column width and followed by a tab.
 pub(crate) fn print_tabbed<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -49,7 +49,7 @@ pub(crate) fn print_tabbed<const N: usize>(
     }
 }
 
-/// Prints totals of a client as `--print-metrics` does.
+/// Prints a client's counters in the format of `--print-metrics`.
 pub(crate) fn print_metrics(group: &str, client_id: &str, all: &[(&str, u64)]) {
     let named = |name| format!("{group}:{name}:{{client-id={client_id}}}");
     let width = all.iter().map(|(name, _)| named(name).len()).max().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! One module for each of Kafka's tools, and which module runs which.
+//! One module per Kafka tool, and the dispatch to them.
 
 mod acls;
 mod broker_api_versions;
@@ -41,7 +41,7 @@ use crate::early_exit::ToolResult;
 use crate::joptsimple::OptionSpec;
 use crate::{Measure, Tool};
 
-/// Runs a tool. The options are for its usage text; they are empty if it prints the text itself.
+/// Runs a tool. Also returns its options for the usage message; the list is empty if the tool prints its own usage.
 pub(crate) async fn run(
     tool: Tool,
     arguments: &[String],
@@ -112,7 +112,7 @@ pub(crate) async fn measure(
     }
 }
 
-/// On the main thread every answer would have to wake another thread.
+/// Runs a tool on a worker thread. On the main thread, every response would need a cross-thread wakeup.
 async fn on_worker(tool: impl Future<Output = ToolResult<()>> + Send + 'static) -> ToolResult<()> {
     tokio::spawn(tool).await.map_err(std::io::Error::from)?
 }

@@ -9,7 +9,7 @@ use ottla_types::NodeId;
 
 use crate::{Link, NodeContext, Patience};
 
-/// The link to one broker, at the address that the metadata has for it.
+/// A connection to one broker, at the address in the cluster metadata.
 #[derive(Debug)]
 pub struct BrokerLink {
     to: NodeId,
@@ -17,25 +17,25 @@ pub struct BrokerLink {
 }
 
 impl BrokerLink {
-    /// A link that is not open yet; the other broker sees this client id.
+    /// Creates an unconnected link that identifies itself with `client_id`.
     pub fn new(to: NodeId, client_id: String) -> Self {
         Self { to, link: Link::new(client_id) }
     }
 
-    /// The address of the other broker, if the link was opened.
+    /// The broker's address, if the link has been opened.
     pub fn address(&self) -> Option<&HostPort> {
         self.link.address()
     }
 
-    /// Closes the connection; the next request opens another.
+    /// Closes the connection; the next request reconnects.
     pub fn close(&mut self) {
         self.link.close();
     }
 
-    /// A connection to the address that the broker has now.
+    /// Returns a connection to the broker's current address.
     ///
     /// # Errors
-    /// The broker is not registered, or cannot be reached.
+    /// Fails if the broker is not registered or is unreachable.
     pub async fn connect(
         &mut self,
         node: &NodeContext,
@@ -43,7 +43,7 @@ impl BrokerLink {
     ) -> Result<Connection, ClientError> {
         let config = node.config.load_full();
         let endpoint = node.image.load().endpoint(self.to, &config.listeners.inter_broker).cloned();
-        // A broker without an address is not registered, so the connection fails. Newer metadata is on its way.
+        // An unregistered broker has no address, so the connection fails. Newer metadata will arrive shortly.
         let address = endpoint.map_or_else(
             || HostPort::new(String::new(), 0),
             |endpoint| HostPort::new(endpoint.host, endpoint.port),
@@ -53,7 +53,7 @@ impl BrokerLink {
     }
 }
 
-/// Links to all brokers, for requests that are sent concurrently.
+/// Links to all brokers, for concurrent requests.
 #[derive(Debug)]
 pub struct BrokerLinks {
     node: Arc<NodeContext>,
@@ -62,16 +62,16 @@ pub struct BrokerLinks {
 }
 
 impl BrokerLinks {
-    /// Links that the other brokers see as `broker-N-purpose`.
+    /// Creates links that use the client id `broker-N-purpose`.
     pub fn new(node: Arc<NodeContext>, purpose: &'static str) -> Self {
         Self { node, purpose, links: DashMap::new() }
     }
 
-    /// Sends a request to a broker once, and gives up when that broker is fenced: a broker that hangs would hold the
-    /// request until the timeout, although other brokers lead its partitions by then.
+    /// Sends a request to a broker once, and cancels it if that broker is fenced. Otherwise a hung broker would hold
+    /// the request until the timeout, although other brokers lead its partitions by then.
     ///
     /// # Errors
-    /// The exchange failed; the broker may have executed the request.
+    /// Fails on a connection error or timeout; the broker may still have executed the request.
     pub async fn send<Q: Request>(
         &self,
         to: NodeId,
@@ -95,7 +95,7 @@ impl BrokerLinks {
     }
 }
 
-/// Completes when the metadata says that a broker is fenced or shutting down: it then leads no partition.
+/// Completes when the metadata shows that a broker is fenced or shutting down, and so leads no partitions.
 async fn fenced(node: &NodeContext, broker: NodeId) {
     let mut published = node.published.subscribe();
     while node.image.load().is_active(broker) {

@@ -1,4 +1,4 @@
-//! The metadata quorum as the rest of a node sees it: who leads, what is committed, and where controllers listen.
+//! The rest of the node's view of the metadata quorum: the leader, the committed offset and controller addresses.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -13,20 +13,20 @@ use tokio::sync::watch;
 
 use crate::NodeContext;
 
-/// State of the quorum that its thread writes and all other parts read.
+/// Quorum state, written by the quorum thread and read by all other components.
 #[derive(Debug)]
 pub struct Controllers {
     leader: watch::Sender<Option<NodeId>>,
     committed: watch::Sender<Offset>,
     voters: ArcSwap<VoterSet>,
-    /// Addresses in recent messages. The log may not have them, or not yet.
+    /// Addresses learned from recent messages. They may not be in the log, or not yet.
     told: Mutex<BTreeMap<NodeId, HostPort>>,
-    /// Where this node's own controller listens, if it has that role.
+    /// The local controller's address, if this node has the controller role.
     own: Option<HostPort>,
 }
 
 impl Controllers {
-    /// Before the quorum is started; `own` is where this node's own controller listens.
+    /// Creates the state before the quorum starts; `own` is the local controller's address.
     pub fn new(own: Option<HostPort>) -> Self {
         Self {
             leader: watch::channel(None).0,
@@ -37,7 +37,7 @@ impl Controllers {
         }
     }
 
-    /// Notes who leads, and who votes.
+    /// Updates the leader and the voter set.
     pub fn set(&self, leader: Option<NodeId>, voters: &VoterSet) {
         if **self.voters.load() != *voters {
             self.voters.store(voters.clone().into());
@@ -45,12 +45,12 @@ impl Controllers {
         self.leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
     }
 
-    /// Notes up to where the metadata log is committed.
+    /// Updates the committed offset of the metadata log.
     pub fn set_committed(&self, end: Offset) {
         self.committed.send_replace(end);
     }
 
-    /// Offset after the last committed record of the metadata.
+    /// Subscribes to the offset after the last committed metadata record.
     pub fn committed(&self) -> watch::Receiver<Offset> {
         self.committed.subscribe()
     }
@@ -65,7 +65,7 @@ impl Controllers {
         }
     }
 
-    /// Waits until a node other than `than` leads.
+    /// Waits until a node other than `than` is the leader.
     pub async fn wait_for_another(&self, than: NodeId) {
         let mut leader = self.leader.subscribe();
         if leader.wait_for(|leader| leader.is_some_and(|leader| leader != than)).await.is_err() {
@@ -86,17 +86,17 @@ impl Controllers {
         }
     }
 
-    /// Notes where a controller listens, as a message has said.
+    /// Records a controller address learned from a message.
     pub fn tell_address(&self, node: NodeId, address: HostPort) {
         self.told.lock().insert(node, address);
     }
 
-    /// Forgets an address that does not answer; the address in the log is tried next.
+    /// Discards an unreachable learned address; the address in the log is tried next.
     pub fn forget_address(&self, node: NodeId) {
         self.told.lock().remove(&node);
     }
 
-    /// Where this node sends requests for a controller, which may be its own.
+    /// The address of a controller, which may be the local one.
     pub fn address(&self, node: &NodeContext, controller: NodeId) -> Option<HostPort> {
         match controller == node.id() {
             true => self.own.clone(),
@@ -104,8 +104,8 @@ impl Controllers {
         }
     }
 
-    /// Where another controller listens: the first address found in recent messages, the voter set, the configuration,
-    /// or its registration. That comes last, because controllers that have moved need a quorum to register anew.
+    /// The address of a remote controller: the first found in recent messages, the voter set, the configuration, or its
+    /// registration. The registration comes last because controllers with new addresses need a quorum to re-register.
     pub fn address_of_other(&self, node: &NodeContext, controller: NodeId) -> Option<HostPort> {
         let told = self.told.lock().get(&controller).cloned();
         if told.is_some() {
@@ -127,7 +127,7 @@ impl Controllers {
         Some(HostPort::new(endpoint.host.clone(), endpoint.port))
     }
 
-    /// Addresses of all configured controllers, and of the voters in the log.
+    /// Addresses of all configured controllers and of the voters in the log.
     pub fn all_addresses(&self, node: &NodeContext) -> Vec<HostPort> {
         let config = node.config.load();
         let configured = config.quorum.voters.iter().map(|voter| &voter.address);

@@ -1,7 +1,7 @@
-//! Fits requests to the versions that older controllers and leaders speak.
+//! Downgrades requests to the API versions that older controllers and leaders support.
 //!
-//! A field that a version lacks must not be set: it is left out, or replaced by the older form. What must be left out
-//! for another reason, such as `metadata.version`, is decided where the request is built.
+//! A field that a version lacks must not be set, so it is omitted or replaced by its older form. Fields that must be
+//! omitted for other reasons, such as `metadata.version`, are handled where the request is built.
 
 use ottla_client::{ClientError, Connection, Request};
 use ottla_protocol::{
@@ -11,18 +11,18 @@ use ottla_protocol::{
     FetchSnapshotRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
 };
 
-/// A request of this node that an older controller or leader may receive.
+/// A request that this node may send to an older controller or leader.
 pub trait Fitted: Request {
-    /// The request as this version needs it; `None` if it can be sent unchanged.
+    /// The request adapted to the given version; `None` if it can be sent unchanged.
     fn fitted(&self, _version: i16) -> Option<Self> {
         None
     }
 }
 
-/// Sends a request in the highest version that both sides speak.
+/// Sends a request in the highest version that both sides support.
 ///
 /// # Errors
-/// As [`Connection::send`].
+/// See [`Connection::send`].
 pub async fn send_fitted<Q: Fitted>(
     connection: &Connection,
     request: &Q,
@@ -35,7 +35,7 @@ pub async fn send_fitted<Q: Fitted>(
 
 impl Fitted for BrokerRegistrationRequest {
     fn fitted(&self, version: i16) -> Option<Self> {
-        // Before version 4 controllers refuse a lowest level of 0 (KAFKA-17492).
+        // Before version 4, controllers reject a minimum supported level of 0 (KAFKA-17492).
         let known = |feature: &_| version >= 4 || has_lowest_level(feature);
         (!self.features.iter().all(known)).then(|| {
             let mut older = self.clone();
@@ -63,7 +63,7 @@ impl Fitted for BrokerHeartbeatRequest {
 
 impl Fitted for AlterPartitionRequest {
     fn fitted(&self, version: i16) -> Option<Self> {
-        // Before version 3 members of the ISR had no epochs.
+        // Before version 3, ISR members have no broker epochs.
         (version < 3).then(|| {
             let mut older = self.clone();
             for partition in older.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -77,7 +77,7 @@ impl Fitted for AlterPartitionRequest {
 
 impl Fitted for FetchRequest {
     fn fitted(&self, version: i16) -> Option<Self> {
-        // Before version 15 a follower had no epoch, and its id was in another field.
+        // Before version 15, a follower has no epoch and its id is in a different field.
         (version < 15).then(|| {
             let mut older = self.clone();
             older.replica_id = std::mem::take(&mut older.replica_state).replica_id;
@@ -88,7 +88,7 @@ impl Fitted for FetchRequest {
 
 impl Fitted for AddRaftVoterRequest {
     fn fitted(&self, version: i16) -> Option<Self> {
-        // Version 0 always answers after the change is committed.
+        // Version 0 always responds after the change is committed.
         (version < 1).then(|| Self { ack_when_committed: true, ..self.clone() })
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// Versions that controllers of Apache Kafka advertise: API key, lowest and highest version.
+    /// The versions that Apache Kafka controllers advertise: API key, minimum and maximum version.
     const CONTROLLERS: [(&str, &str); 2] = [
         (
             "3.9.2",
@@ -124,16 +124,16 @@ mod tests {
         ),
     ];
 
-    /// The highest version that both sides speak.
+    /// The highest version that both sides support.
     fn common<Q: Request>(offered: &str) -> i16 {
         let key = format!("{}:", Q::API.key());
         let range = offered
             .split(' ')
             .find_map(|one| one.strip_prefix(&key))
             .expect("the controller offers this API");
-        let (low, high) = range.split_once('-').expect("a range");
+        let (low, high) = range.split_once('-').expect("a version range");
         let (low, high): (i16, i16) = (low.parse().unwrap(), high.parse().unwrap());
-        assert!(Q::VERSIONS.0.max(low) <= Q::VERSIONS.1.min(high), "{key} nothing in common");
+        assert!(Q::VERSIONS.0.max(low) <= Q::VERSIONS.1.min(high), "{key} no common version");
         Q::VERSIONS.1.min(high)
     }
 

@@ -1,7 +1,7 @@
-//! Requests to the active controller: this node's own, and those of clients, wrapped in an Envelope.
+//! Sends requests to the active controller: this node's own requests, and client requests wrapped in an Envelope.
 //!
-//! They share one connection, which is opened when it is needed and again after an error. A combined node uses the
-//! controller listener of its own controller in the same way.
+//! All requests share one connection, which is opened lazily and reopened after an error. A combined node connects to
+//! its local controller's listener in the same way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,29 +15,29 @@ use ottla_types::{ErrorCode, NodeId};
 
 use crate::{Controllers, Fitted, Link, NodeContext, Patience, send_fitted};
 
-/// Time limit of a client's request, retries included.
+/// Timeout for forwarding a client request, including retries.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one attempt waits for the quorum to have a leader.
+/// How long one attempt waits for the quorum to elect a leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
-/// How long an answer waits until this broker has applied the change.
+/// Maximum time a response is delayed while this broker applies the change.
 const EFFECTIVE_PATIENCE: Duration = Duration::from_secs(1);
-/// Pause between two attempts.
+/// Backoff between attempts.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Why a request did not reach the controller.
+/// Why a request to the controller failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
     /// The quorum has no leader, or the leader's address is not known.
-    #[error("the active controller is not known")]
+    #[error("the active controller is unknown")]
     NoController,
-    /// The exchange failed.
+    /// A connection or protocol error.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The controller refused the request.
-    #[error("the controller refused the request: {0}")]
+    /// The controller rejected the request.
+    #[error("the controller rejected the request: {0}")]
     Refused(ErrorCode),
-    /// A message could not be written or read.
-    #[error("a message could not be passed on: {0}")]
+    /// A message could not be encoded or decoded.
+    #[error("failed to forward a message: {0}")]
     Codec(String),
 }
 
@@ -46,7 +46,7 @@ struct Inner {
     node: Arc<NodeContext>,
     controllers: Arc<Controllers>,
     link: tokio::sync::Mutex<Link>,
-    /// API versions of the controller that was last connected to.
+    /// API versions supported by the most recently connected controller.
     offered: ArcSwapOption<Vec<ApiVersion>>,
 }
 
@@ -55,7 +55,7 @@ struct Inner {
 pub struct Forwarder(Arc<Inner>);
 
 impl Forwarder {
-    /// A forwarder that is not connected yet.
+    /// Creates a forwarder that is not connected yet.
     pub fn new(node: Arc<NodeContext>, controllers: Arc<Controllers>) -> Self {
         let link = Link::new(format!("broker-{}-to-controller", node.id())).into();
         Self(Arc::new(Inner { node, controllers, link, offered: ArcSwapOption::empty() }))
@@ -64,12 +64,13 @@ impl Forwarder {
     /// Sends one of this node's own requests, without retries.
     ///
     /// # Errors
-    /// There is no controller, or the exchange failed; the caller decides when to try again.
+    /// Fails if there is no active controller or the request fails; the caller decides when to retry.
     pub async fn send<Q: Fitted>(&self, request: &Q) -> Result<Q::Response, ForwardError> {
         let (leader, connection) = self.connection().await?;
         let sent = tokio::select! {
             sent = send_fitted(&connection, request) => sent.map_err(ForwardError::from),
-            // Gives up once another controller leads: one that hangs would hold up the request until the time limit.
+            // Cancel once another controller is the leader; otherwise a hung controller would block the request until
+            // the timeout.
             () = self.0.controllers.wait_for_another(leader) => Err(ForwardError::NoController),
         };
         if sent.is_err() {
@@ -78,17 +79,17 @@ impl Forwarder {
         sent
     }
 
-    /// APIs and versions of the active controller; none before the first connection.
+    /// The APIs and versions that the active controller supports; `None` before the first connection.
     pub fn offered(&self) -> Option<Arc<Vec<ApiVersion>>> {
         self.0.offered.load_full()
     }
 
-    /// Drops the connection; the next request opens another.
+    /// Closes the connection; the next request reconnects.
     pub async fn forget(&self) {
         self.0.link.lock().await.close();
     }
 
-    /// A connection to the leader of the quorum.
+    /// Returns the quorum leader and a connection to it.
     async fn connection(&self) -> Result<(NodeId, Connection), ForwardError> {
         let Inner { node, controllers, link, offered } = &*self.0;
         let leader = tokio::time::timeout(LEADER_PATIENCE, controllers.wait_for_leader()).await;
@@ -111,20 +112,20 @@ impl Forwarder {
         Ok((leader, connection))
     }
 
-    /// Waits a moment until this broker has applied what is committed, so that a client's next request here sees its
+    /// Waits briefly for this broker to apply the committed metadata, so that a client's next request to it sees the
     /// change.
     pub async fn until_effective(&self) {
         let committed = *self.0.controllers.committed().borrow();
         let mut published = self.0.node.published.subscribe();
-        // A broker that is slow to apply it answers anyway.
+        // On timeout, a slow broker responds anyway.
         let effective = published.wait_for(|end| *end >= committed);
         let _ = tokio::time::timeout(EFFECTIVE_PATIENCE, effective).await;
     }
 
-    /// Passes on a client's request; if the controller changes, it is sent again until the time limit.
+    /// Forwards a client request, retrying across controller changes until the timeout.
     ///
     /// # Errors
-    /// The last attempt failed, or the controller refused the envelope.
+    /// Fails if the last attempt fails or the controller rejects the envelope.
     pub async fn exchange(&self, envelope: &EnvelopeRequest) -> Result<Bytes, ForwardError> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -148,10 +149,10 @@ impl Forwarder {
         }
     }
 
-    /// Allocates a block of producer ids: the first id and the count.
+    /// Allocates a block of producer ids; returns the first id and the count.
     ///
     /// # Errors
-    /// As [`Forwarder::send`], or the controller's error.
+    /// Fails like [`Forwarder::send`], or with the controller's error.
     pub async fn allocate_producer_ids(
         &self,
         broker: NodeId,

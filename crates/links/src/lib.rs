@@ -1,7 +1,7 @@
-//! What every part of a node knows of itself, and its connections to other nodes.
+//! The node context shared by all components, and connections to other nodes.
 //!
-//! [`NodeContext`] and [`Controllers`] are made first when a node is assembled; the other parts get them in their
-//! constructors.
+//! [`NodeContext`] and [`Controllers`] are created first when a node is assembled and are passed to the other
+//! components' constructors.
 
 #![doc = include_str!("../README.md")]
 

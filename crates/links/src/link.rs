@@ -1,19 +1,19 @@
-//! A connection to another node that outlives errors and moves.
+//! A connection to another node that reconnects after errors and address changes.
 
 use std::time::Duration;
 
 use ottla_client::{ClientError, Connection, ConnectionOptions, HostPort, Security};
 
-/// How long the other node may take.
+/// Timeouts for a connection to another node.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// To accept a connection.
+    /// Connection timeout.
     pub connect: Duration,
-    /// To answer a request.
+    /// Request timeout.
     pub answer: Duration,
 }
 
-/// A connection that is opened when it is needed, and again after an error or when the node has moved.
+/// A connection that is opened lazily and reopened after an error or an address change.
 #[derive(Debug)]
 pub struct Link {
     client_id: String,
@@ -21,30 +21,30 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that is not open yet; the other node sees this client id.
+    /// Creates an unconnected link that identifies itself with `client_id`.
     pub fn new(client_id: String) -> Self {
         Self { client_id, open: None }
     }
 
-    /// The address of the other node, if the link was opened.
+    /// The other node's address, if the link has been opened.
     pub fn address(&self) -> Option<&HostPort> {
         self.open.as_ref().map(Connection::address)
     }
 
-    /// Whether the link is open to this address.
+    /// Whether the link is connected to `address`.
     pub fn is_open_to(&self, address: &HostPort) -> bool {
         self.open.as_ref().is_some_and(|open| open.address() == address && !open.is_closed())
     }
 
-    /// Closes the connection; the next request opens another.
+    /// Closes the connection; the next request reconnects.
     pub fn close(&mut self) {
         self.open = None;
     }
 
-    /// A connection to this address.
+    /// Returns a connection to `address`, opening one if necessary.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node is unreachable.
     pub async fn connect(
         &mut self,
         address: &HostPort,

@@ -1,4 +1,4 @@
-//! What every part of a node reads: who it is, the time, its configuration, and the metadata.
+//! The context shared by all components of a node: its identity, clock, configuration and metadata.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -12,53 +12,53 @@ use tokio::sync::watch;
 
 use crate::{Clock, Outgoing};
 
-/// Who a node is.
+/// A node's identity.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
     /// `node.id`.
     pub node_id: NodeId,
-    /// This run of the process.
+    /// Identifies this run of the process.
     pub incarnation: IncarnationId,
-    /// The directory of the metadata. Ids of clusters and nodes are copied with examples; this one no other node has.
+    /// The metadata directory id. Unlike cluster and node ids, which get copied from examples, it is unique.
     pub directory: DirectoryId,
 }
 
 impl Identity {
-    /// Names this node among all there are, at each start the same.
+    /// A globally unique name for this node that is stable across restarts.
     pub fn instance(&self) -> String {
         format!("{}.{}.{}", self.node_id, self.cluster_id, self.directory)
     }
 }
 
-/// What every part of a node reads.
+/// The context shared by all components of a node.
 #[derive(Debug)]
 pub struct NodeContext {
-    /// Reads time.
+    /// The time source.
     pub clock: Clock,
-    /// Where each part registers its metrics.
+    /// The registry in which components register their metrics.
     pub metrics: Registry,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Identity,
-    /// Static settings with the dynamic ones on top.
+    /// The static configuration, overlaid with dynamic configs.
     pub layers: ArcSwap<Layers>,
-    /// The same, typed.
+    /// The effective configuration, parsed.
     pub config: ArcSwap<BrokerConfig>,
-    /// How connections to other nodes are protected.
+    /// Security settings for connections to other nodes.
     pub outgoing: ArcSwap<Outgoing>,
-    /// Newest metadata that is effective here.
+    /// The latest metadata image published on this node.
     pub image: ArcSwap<ClusterImage>,
-    /// Offset up to which metadata is effective here.
+    /// Offset up to which metadata has been published on this node.
     pub published: watch::Sender<Offset>,
-    /// Why the process cannot go on, once that is so.
+    /// Set to the reason when a fatal error requires the process to exit.
     pub fatal: watch::Sender<Option<String>>,
     /// This broker's membership in the cluster.
     pub registration: Registration,
 }
 
 impl NodeContext {
-    /// The context of a node that has no metadata yet.
+    /// Creates the context of a node that has no metadata yet.
     pub fn new(
         clock: Clock,
         identity: Identity,
@@ -80,12 +80,12 @@ impl NodeContext {
         }
     }
 
-    /// Number of this node.
+    /// This node's id.
     pub fn id(&self) -> NodeId {
         self.identity.node_id
     }
 
-    /// Id of the cluster.
+    /// The cluster id.
     pub fn cluster_id(&self) -> &str {
         &self.identity.cluster_id
     }
@@ -95,17 +95,18 @@ impl NodeContext {
         self.config.load().roles.broker
     }
 
-    /// The broker's phase; none on nodes without that role.
+    /// The broker's phase; `None` on nodes without the broker role.
     pub fn phase(&self) -> Option<Phase> {
         self.is_broker().then(|| *self.registration.phase.borrow())
     }
 
-    /// Ends the process for this reason.
+    /// Reports a fatal error, which terminates the process.
     pub fn give_up(&self, why: String) {
         self.fatal.send_replace(Some(why));
     }
 
-    /// Whether the controller has been silent for so long that it may have given this broker's partitions to others.
+    /// Whether the controller has been unreachable for so long that it may have moved this broker's leaderships to
+    /// other brokers.
     pub fn is_out_of_touch(&self) -> bool {
         let silent = self.clock.now().since(self.registration.heard_at());
         let config = self.config.load();
@@ -113,20 +114,20 @@ impl NodeContext {
     }
 }
 
-/// The state of a broker (`BrokerState` of Kafka).
+/// The lifecycle state of a broker (Kafka's `BrokerState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// It catches up with the metadata.
+    /// Catching up with the cluster metadata.
     Starting,
-    /// It has caught up and is still fenced.
+    /// Caught up, but still fenced.
     Recovery,
-    /// It is unfenced and serves clients.
+    /// Unfenced and serving clients.
     Running,
-    /// It is not registered any more. It takes no part in the cluster, but still answers from what it has.
+    /// No longer registered. The broker does not participate in the cluster but still responds from its local state.
     Expelled,
-    /// It hands over its leaderships.
+    /// Handing over its leaderships in a controlled shutdown.
     PendingShutdown,
-    /// It may stop.
+    /// Ready to shut down.
     Stopped,
 }
 
@@ -135,11 +136,11 @@ pub enum Phase {
 pub struct Registration {
     /// The broker's phase.
     pub phase: watch::Sender<Phase>,
-    /// Whether an advertised listener cannot open, so that a starting broker must not be unfenced.
+    /// Whether an advertised listener failed to open, in which case a starting broker must stay fenced.
     pub has_closed_listener: AtomicBool,
-    /// Epoch of the registration, or -1.
+    /// The broker epoch, or -1 before registration.
     epoch: AtomicI64,
-    /// When the controller last answered a heartbeat, in nanoseconds of this process.
+    /// Send time of the last acknowledged heartbeat, in nanoseconds on this process's monotonic clock.
     heard: AtomicU64,
 }
 
@@ -156,7 +157,7 @@ impl Default for Registration {
 }
 
 impl Registration {
-    /// The broker's epoch as requests have it: -1 before it is registered.
+    /// The broker epoch in its wire form: -1 before registration.
     pub fn raw_epoch(&self) -> i64 {
         self.epoch.load(Ordering::Acquire)
     }
@@ -166,12 +167,12 @@ impl Registration {
         BrokerEpoch::from_wire(self.raw_epoch())
     }
 
-    /// The controller has taken the registration.
+    /// Records the epoch from an accepted registration.
     pub fn registered(&self, epoch: i64) {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// The controller has answered a heartbeat that was sent at this time.
+    /// Records that the controller acknowledged a heartbeat sent at `sent`.
     pub fn heard(&self, sent: MonoTime) {
         self.heard.store(sent.as_nanos(), Ordering::Relaxed);
     }
@@ -181,5 +182,5 @@ impl Registration {
     }
 }
 
-/// An image of the metadata, shared.
+/// A shared metadata image.
 pub type SharedImage = Arc<ClusterImage>;

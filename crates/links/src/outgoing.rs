@@ -1,5 +1,5 @@
-//! How this node protects its connections to other nodes: with the settings of the listener that it connects to, as in
-//! Kafka.
+//! Security settings for this node's connections to other nodes. As in Kafka, they come from the listener being
+//! connected to.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,44 +11,44 @@ use ottla_config::{
 use ottla_tls::{ClientTls, TlsError, TlsSettings};
 use ottla_types::Secret;
 
-/// Protection of this node's own connections.
+/// Security settings for this node's outgoing connections.
 #[derive(Clone, Debug, Default)]
 pub struct Outgoing {
-    /// To other brokers.
+    /// For connections to other brokers.
     pub brokers: Security,
-    /// To controllers.
+    /// For connections to controllers.
     pub controllers: Security,
 }
 
-/// Why a listener's settings cannot be used.
+/// A listener's security settings are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("listener {listener}: {reason}")]
 pub struct ProtectionError {
     /// The listener.
     pub listener: String,
-    /// What is wrong.
+    /// The cause.
     pub reason: ProtectionProblem,
 }
 
-/// What is wrong with a listener's settings.
+/// The problem with a listener's security settings.
 #[derive(Debug, thiserror::Error)]
 pub enum ProtectionProblem {
-    /// Certificates or keys.
+    /// Invalid certificates or keys.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The login of this node.
-    #[error("this node cannot log in there: {0}")]
+    /// Invalid SASL credentials for this node.
+    #[error("invalid SASL credentials for this node: {0}")]
     Login(#[from] LoginError),
     /// There is no login module for the mechanism.
-    #[error("sasl.jaas.config has no login of this node with {0}")]
+    #[error("sasl.jaas.config has no login module for this node to authenticate with {0}")]
     NoLogin(String),
 }
 
 impl Outgoing {
-    /// Reads the settings of the listener for brokers and of that for controllers. `config` is made from `texts`.
+    /// Reads the settings of the inter-broker and controller listeners. `config` must have been parsed from `texts`.
     ///
     /// # Errors
-    /// A store or a login cannot be used.
+    /// Fails if a key store, trust store or login module is unusable.
     pub fn of_node(config: &BrokerConfig, texts: &Texts) -> Result<Self, ProtectionError> {
         let inter_broker = config.roles.broker.then_some(&config.listeners.inter_broker);
         let (controllers, config) = (config.listeners.controller_names.first(), &config.security);
@@ -91,10 +91,10 @@ fn protection(
     Ok(found)
 }
 
-/// The settings of a listener for crate `tls`.
+/// Converts a listener's TLS config into settings for the `tls` crate.
 ///
 /// # Errors
-/// A type of store is unknown.
+/// Fails if a store type is unknown.
 pub fn tls_settings(
     config: &TlsConfig,
     revocation: &RevocationConfig,

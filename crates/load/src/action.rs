@@ -1,4 +1,4 @@
-//! What an iteration does.
+//! Workers that execute a scenario's action, one iteration at a time.
 
 mod reader;
 mod transaction;
@@ -28,18 +28,18 @@ pub(crate) use reader::start_readers;
 use transaction::Transactor;
 use writer::Writer;
 
-/// What all scenarios of a run have in common.
+/// State shared by all scenarios of a run.
 pub(crate) struct Shared {
     pub(crate) run: u32,
     pub(crate) clock: Arc<Clock>,
     pub(crate) segment: Segment,
-    /// Where the topics ended before the run.
+    /// Each topic's end offsets before the run, where reading starts.
     pub(crate) starts: BTreeMap<String, Offsets>,
     pub(crate) journal: Mutex<Journal>,
 }
 
 impl Shared {
-    /// A name that no other run uses.
+    /// A name for the scenario that is unique across runs.
     fn name_for(&self, scenario: &Scenario) -> String {
         format!("load-{:08x}-{}", self.run, scenario.name)
     }
@@ -49,13 +49,13 @@ impl Shared {
     }
 }
 
-/// A producer that many VUs share, or one VU with its own clients.
+/// Either a producer shared by many virtual users (VUs), or one VU with its own clients.
 pub(crate) struct Worker(Kind);
 
 enum Kind {
     Produce(Box<Writer>),
     Transaction(Box<Transactor>),
-    /// A member of a group; with a time it leaves after that in each iteration.
+    /// A consumer group member. If a duration is set, each iteration joins the group and leaves after that long.
     Member(Option<Box<Reader>>, Option<Duration>),
     Admin(Admin, AdminCall),
 }
@@ -84,7 +84,7 @@ impl Worker {
         }
     }
 
-    /// Works until the inbox is closed, which also interrupts an iteration.
+    /// Runs iterations until the inbox is closed. Closing it also interrupts the current iteration.
     pub(crate) async fn run(
         mut self,
         running: Arc<Running>,
@@ -100,7 +100,7 @@ impl Worker {
             };
             if let Err(error) = done {
                 running.note_error(&error);
-                // An error that comes at once must not make the VU spin.
+                // Back off, so that immediate errors do not cause a busy loop.
                 sleep(PAUSE).await;
             }
             running.finish(&[iteration], running.now());
@@ -191,7 +191,7 @@ async fn administer(
     Ok(())
 }
 
-/// The tag `code` of an error.
+/// The value of the `code` tag for an error.
 pub(crate) fn code_of(error: &ClientError) -> &'static str {
     match (error.code(), error) {
         (Some(code), _) => code.name(),
@@ -206,5 +206,5 @@ pub(crate) fn error_codes() -> impl Iterator<Item = &'static str> {
 }
 
 const CLIENT_ERROR: &str = "CLIENT_ERROR";
-/// For leaving a group or aborting a transaction at the end.
+/// Timeout for leaving a group or aborting a transaction at shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(10);

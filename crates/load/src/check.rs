@@ -1,5 +1,5 @@
-//! The checks of the log. Every record has a [`Mark`]; the [`Journal`] keeps what clients were told about it, and after
-//! the load the topics are read back and compared with that.
+//! Log correctness checks. Every record carries a [`RecordStamp`], and the [`Journal`] stores what the clients observed
+//! for it. After the load, the topics are read back and compared with the journal.
 
 mod journal;
 mod judge;
@@ -48,15 +48,15 @@ impl Check {
     }
 }
 
-/// The header by which a record is known; its key and value stay the user's.
+/// A header that identifies a record, so that its key and value remain under the user's control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Tells the records of this run from all others in the topic.
+    /// Distinguishes this run's records from others in the topic.
     pub(crate) run: u32,
     pub(crate) writer: u32,
-    /// Among the records of its writer; stays at the highest value, which is not checked.
+    /// Sequence number within the writer. Saturates at `u32::MAX`; such records are not checked.
     pub(crate) number: u32,
-    /// When it was meant to be sent, since 1970.
+    /// Scheduled send time, since the Unix epoch.
     pub(crate) due: Duration,
     pub(crate) is_copy: bool,
 }

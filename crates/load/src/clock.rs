@@ -1,9 +1,9 @@
-//! The time of a run.
+//! The clock of a run.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Stands at zero until it is started. A step of the system's clock during the run does not affect it.
+/// Reads zero until it is started. Changes to the system clock during the run do not affect it.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(OnceLock<(Instant, Duration)>);
 
@@ -16,7 +16,7 @@ impl Clock {
         self.0.get().map(|(start, _)| start.elapsed()).unwrap_or_default()
     }
 
-    /// A time of the run, counted from 1970.
+    /// Converts a time since the start of the run to a time since the Unix epoch.
     pub(crate) fn wall(&self, time: Duration) -> Duration {
         self.0.get().map_or_else(since_1970, |(_, start)| *start) + time
     }

@@ -1,7 +1,7 @@
-//! A running scenario: hands the iterations of its [`Pacer`] to the tasks that do them.
+//! Runs a scenario: dispatches the iterations scheduled by its [`Pacer`] to worker tasks.
 //!
-//! A thread keeps the time, because the runtime's timers are up to a millisecond late, which would count as latency. A
-//! task that ends an iteration starts the next one itself.
+//! A dedicated thread does the timing, because the runtime's timers fire up to a millisecond late, which would be
+//! measured as latency. A task that finishes an iteration starts the next one itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -19,21 +19,21 @@ use crate::metric::Metric;
 use crate::pacer::{Iteration, Order, Pacer};
 use crate::plan::{Action, Scenario};
 
-/// How far a scenario is.
+/// The progress of a scenario.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Its name.
+    /// The scenario's name.
     pub name: String,
-    /// From 0 to 1.
+    /// Fraction completed, from 0 to 1.
     pub part: f64,
-    /// VUs that are in an iteration.
+    /// Number of VUs currently running an iteration.
     pub vus: u64,
-    /// Iterations that have ended.
+    /// Number of completed iterations.
     pub complete: u64,
-    /// Iterations that were cut off.
+    /// Number of interrupted iterations.
     pub interrupted: u64,
-    /// Iterations that never began.
+    /// Number of iterations that were scheduled but never started.
     pub dropped: u64,
 }
 
@@ -43,14 +43,14 @@ pub(crate) struct Running {
     pub(crate) settings: Settings,
     pub(crate) shared: Arc<Shared>,
     pub(crate) meter: Mutex<Meter>,
-    /// Of all its consumers.
+    /// Total lag of the scenario's consumers.
     pub(crate) lag: AtomicI64,
     pub(crate) acknowledged_bytes: AtomicU64,
-    /// Records that its VUs have consumed and that no iteration has counted yet.
+    /// Number of consumed records not yet attributed to an iteration.
     pub(crate) surplus: AtomicU64,
-    /// Its iterations are over, so its readers have only the rest to read.
+    /// All iterations have finished, so the readers only need to drain the remaining records.
     pub(crate) is_over: AtomicBool,
-    /// The run ends early.
+    /// The run is being stopped early.
     pub(crate) is_stopped: AtomicBool,
     desk: Mutex<Desk>,
     alarm: Condvar,
@@ -59,7 +59,7 @@ pub(crate) struct Running {
 
 struct Desk {
     pacer: Pacer,
-    /// One for each producer or VU. They hold no more iterations than there are VUs.
+    /// One per producer or VU. Together they hold at most one iteration per VU.
     inboxes: Vec<Option<UnboundedSender<Iteration>>>,
     workers: JoinSet<()>,
     readers: JoinSet<()>,
@@ -104,13 +104,13 @@ impl Running {
         self.now().saturating_sub(self.scenario.start)
     }
 
-    /// The producers that its VUs share, if they do.
+    /// The number of producers shared by the VUs; `None` if each VU has its own clients.
     pub(crate) fn producers(&self) -> Option<usize> {
         let Action::Produce { producers, .. } = self.scenario.action else { return None };
         Some(self.shared.segment.scale(producers as u64).max(1) as usize)
     }
 
-    /// Connects its clients, so that the first iterations do not measure that.
+    /// Connects the clients in advance, so that the first iterations do not include connection time.
     pub(crate) async fn prepare(self: &Arc<Self>) -> Result<(), ClientError> {
         let count = self
             .producers()
@@ -143,7 +143,7 @@ impl Running {
         inbox
     }
 
-    /// Runs it to its end; returns when its last iteration has ended.
+    /// Runs the scenario to completion. Returns the time at which its last iteration ended.
     pub(crate) async fn run(self: Arc<Self>) -> Duration {
         let (timed, (done, ended)) = (Arc::clone(&self), tokio::sync::oneshot::channel::<()>());
         std::thread::spawn(move || {
@@ -159,7 +159,7 @@ impl Running {
         end
     }
 
-    /// Tells its tasks to end; dropping them ends them at once.
+    /// Signals the workers to stop, and returns the worker and reader tasks. Dropping them aborts them immediately.
     pub(crate) fn dismiss(&self) -> (JoinSet<()>, JoinSet<()>) {
         let mut desk = self.desk.lock();
         desk.inboxes.clear();
@@ -190,7 +190,7 @@ impl Running {
                     producers.map_or(iteration.vu, |count| iteration.number as usize % count);
                 let inbox = slot(inboxes, place)
                     .get_or_insert_with(|| self.employ(Worker::new(self, place), workers));
-                // If the task has panicked, the iteration ends as interrupted.
+                // If the task has panicked, the iteration is counted as interrupted.
                 let _ =
                     inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
             }
@@ -203,7 +203,7 @@ impl Running {
         next
     }
 
-    /// Counts iterations that have ended, and starts those that waited for their VUs.
+    /// Records finished iterations, and starts those that were waiting for their VUs.
     pub(crate) fn finish(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
         let (mut desk, mut complete) = (self.desk.lock(), 0);
         let mut meter = self.meter.lock();
@@ -246,7 +246,7 @@ impl Running {
         }
     }
 
-    /// Gives its gauges their values of this moment.
+    /// Records the current values of the scenario's gauges.
     pub(crate) fn gauge(&self) {
         let most = self.scenario.executor.vus(self.shared.segment).1;
         let all = [
@@ -263,11 +263,11 @@ impl Running {
 
 fn slot<T>(all: &mut Vec<Option<T>>, place: usize) -> &mut Option<T> {
     all.resize_with(all.len().max(place + 1), || None);
-    all.get_mut(place).expect("it was just made long enough")
+    all.get_mut(place).expect("the vector was just resized to include this index")
 }
 
-/// Iterations that are due closer together start together.
+/// Minimum sleep of the timer thread. Iterations due within this interval start together.
 const NAP_MIN: Duration = Duration::from_micros(20);
-/// What iterations have left when the run ends early.
+/// Time that running iterations get to finish when the run is stopped early.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const PREPARED_AT_ONCE: usize = 32;

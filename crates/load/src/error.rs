@@ -1,26 +1,26 @@
-//! Why a load cannot run.
+//! Errors that prevent a load test from running.
 
 use ottla_client::ClientError;
 
-/// Why a load has no results.
+/// An error that prevented a load test from starting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// A file or an option is wrong; nothing was sent.
+    /// A file or an option is invalid; nothing was sent.
     #[error("{0}")]
     Invalid(String),
-    /// Topics or clients could not be prepared.
-    #[error("setup: {0}")]
+    /// Setting up the topics or clients failed.
+    #[error("setup failed: {0}")]
     Setup(#[from] ClientError),
-    /// They were not ready in time.
-    #[error("topics and clients were not ready after {0}; `setupTimeout` waits longer")]
+    /// The topics and clients were not ready within the setup timeout.
+    #[error("topics and clients were not ready after {0}; increase `setupTimeout` to wait longer")]
     SetupTimeout(String),
-    /// The caller has ended the load before it began.
-    #[error("interrupted during the setup")]
+    /// The caller interrupted the run during setup.
+    #[error("interrupted during setup")]
     Interrupted,
 }
 
-/// The text for a word that is not among the known ones.
+/// Builds the error message for an unknown name, with the closest match or the list of valid names.
 pub(crate) fn unknown<'a>(
     what: &str,
     word: &str,
@@ -31,6 +31,6 @@ pub(crate) fn unknown<'a>(
     let alike = known.iter().copied().find(|name| plain(name) == plain(word));
     match alike.or_else(|| ottla_config::nearest(word, known.iter().copied())) {
         Some(nearest) => format!("unknown {what} `{word}`; did you mean `{nearest}`?"),
-        None => format!("unknown {what} `{word}`; here there are: {}", known.join(", ")),
+        None => format!("unknown {what} `{word}`; expected one of: {}", known.join(", ")),
     }
 }

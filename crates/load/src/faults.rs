@@ -1,4 +1,5 @@
-//! Faults during a load, ordered from `ottla dev --nodes N`. Each is taken back, also when the run ends early.
+//! Fault injection through the control endpoint of `ottla dev --nodes N`. Every fault is reverted, even if the run ends
+//! early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ impl Fault {
         )
     }
 
-    /// Returns the fault as it has happened, or `None` if the load has ended before its time.
+    /// Injects the fault and reverts it. Returns it with its actual timing, or `None` if the load ended before the
+    /// fault was due.
     pub(crate) async fn inflict(
         self,
         address: String,
@@ -50,7 +52,7 @@ impl Fault {
             "cut" => "heal".to_owned(),
             _ => format!("start/{}", self.node),
         };
-        // A node that is still stopping cannot be started.
+        // Retry, because a node that is still shutting down cannot be started.
         let deadline = Instant::now() + STOP_MAX;
         while let Err(why) = order(&address, &cure).await {
             if deadline < Instant::now() {
@@ -62,7 +64,7 @@ impl Fault {
     }
 }
 
-/// Makes sure that the faults can be ordered, and that they hit the cluster that gets the load.
+/// Checks that the control endpoint is reachable, belongs to the cluster under test, and has the faults' nodes.
 pub(crate) async fn verify(
     faults: &[Fault],
     address: &str,
@@ -74,15 +76,13 @@ pub(crate) async fn verify(
         .map_err(|error| format!("--faults {address}: {error}"))?;
     let state: serde_json::Value = serde_json::from_slice(&state).unwrap_or_default();
     if state.get("cluster_id").and_then(|id| id.as_str()) != cluster {
-        return Err(format!(
-            "--faults {address} does not belong to the cluster that gets the load"
-        ));
+        return Err(format!("--faults {address} does not belong to the cluster under test"));
     }
     let nodes = state.get("nodes").and_then(|all| all.as_array()).into_iter().flatten();
     let ids: Vec<u64> = nodes.filter_map(|node| node.get("id")?.as_u64()).collect();
     match faults.iter().find(|fault| !ids.contains(&fault.node)) {
         Some(Fault { name, node, .. }) => {
-            Err(format!("scenarios.{name}: there is no node {node}, only {ids:?}"))
+            Err(format!("scenarios.{name}: node {node} does not exist; the nodes are {ids:?}"))
         }
         None => Ok(()),
     }
@@ -99,7 +99,7 @@ async fn order(address: &str, path: &str) -> Result<(), String> {
         Ok(answer) => String::from_utf8_lossy(&answer.body).trim().to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!("the order {path} has failed: {why}"))
+    Err(format!("fault command {path} failed: {why}"))
 }
 
 const STOP_MAX: Duration = Duration::from_secs(60);

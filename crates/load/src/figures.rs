@@ -1,4 +1,4 @@
-//! What scenarios have measured: since the last look, over time, and in total.
+//! Scenario measurements: since the last collection, per period, and in total.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use crate::metric::{Kind, Metric};
 use crate::trend::{Stat, Values};
 use crate::units::millis;
 
-/// A metric, and the value of [its own tag](Metric::own_tag).
+/// A metric and the value of its [metric-specific tag](Metric::specific_tag).
 pub(crate) type Key = (Metric, Option<&'static str>);
 pub(crate) type Tags = BTreeMap<String, String>;
 
-/// One value, for outputs that have a line for each.
+/// A single measurement, for outputs that write one line per sample.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) key: Key,
@@ -20,15 +20,15 @@ pub(crate) struct Sample {
     pub(crate) times: u64,
 }
 
-/// What one scenario has measured since the last look.
+/// One scenario's measurements since the last collection.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) values: BTreeMap<Key, Values>,
-    /// `None` if no output wants them.
+    /// `None` if no output needs individual samples.
     pub(crate) samples: Option<Vec<Sample>>,
-    /// Samples that found no room, because the outputs are too slow.
+    /// Number of samples dropped because the outputs could not keep up.
     pub(crate) unsampled: u64,
-    /// The first text of each error.
+    /// The first error message for each error code.
     pub(crate) errors: BTreeMap<&'static str, String>,
 }
 
@@ -56,18 +56,19 @@ impl Meter {
         }
     }
 
-    /// Adds the time from `since` to `now`, for so many records.
+    /// Records the time from `since` to `now`, `times` times.
     pub(crate) fn time(&mut self, metric: Metric, now: Duration, since: Duration, times: u64) {
         self.add((metric, None), now, millis(now.saturating_sub(since)), times);
     }
 }
 
-/// The series of all scenarios over some time.
+/// The series of all scenarios over a time range.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
-    /// With the number of their scenario.
+    /// Keyed by series and scenario index.
     pub(crate) series: BTreeMap<(Key, usize), Values>,
-    /// Of each gauge the sum over all scenarios, whose extremes cannot be told from theirs.
+    /// Each gauge summed over all scenarios. Tracked separately, because the sum's minimum and maximum cannot be
+    /// derived from the individual series.
     sums: BTreeMap<Metric, Values>,
     pub(crate) from: Duration,
     pub(crate) to: Duration,
@@ -87,7 +88,7 @@ impl Figures {
         }
     }
 
-    /// Ends a look at all scenarios.
+    /// Completes a collection from all scenarios: extends the range to `now` and updates the gauge sums.
     pub(crate) fn reach(&mut self, now: Duration) {
         self.to = now;
         for metric in Metric::ALL.iter().filter(|metric| metric.kind() == Kind::Gauge) {
@@ -108,7 +109,7 @@ impl Figures {
         self.sums.get(&metric).cloned().unwrap_or_else(|| self.select(metric, |_, _| true))
     }
 
-    /// Joins the series of a metric that are chosen by their scenario and their own tag.
+    /// Merges the series of a metric that the predicate selects by scenario index and metric-specific tag.
     pub(crate) fn select(
         &self,
         metric: Metric,
@@ -123,7 +124,7 @@ impl Figures {
         all
     }
 
-    /// Keeps what plots need.
+    /// Reduces the series to the statistics that charts need.
     pub(crate) fn condense(&self) -> Period {
         let mut figures = Vec::new();
         for metric in Metric::ALL {
@@ -141,11 +142,11 @@ impl Figures {
     }
 }
 
-/// A second of the run, or more of a long one.
+/// One point of the timeline: one second, or more in a long run.
 #[derive(Clone, Debug)]
 pub(crate) struct Period {
     pub(crate) end: Duration,
-    /// Records a second that could not be produced.
+    /// Records per second that failed to be produced.
     pub(crate) failed_rate: f64,
     figures: Vec<(Metric, Stat, f64)>,
 }
@@ -170,5 +171,5 @@ impl Period {
     }
 }
 
-/// About 110 MB for a scenario.
+/// Limits the buffered samples to about 110 MB per scenario.
 const SAMPLES_MAX: usize = 2_000_000;

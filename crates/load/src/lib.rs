@@ -1,14 +1,15 @@
-//! Loads a Kafka cluster by scenarios, checks its log, and reports as k6 does.
+//! Runs load test scenarios against a Kafka cluster, verifies the log, and reports in k6's formats.
 //!
-//! A [`Plan`] comes from a file; [`run`] carries it out and returns a [`Summary`]. When iterations start (`pacer`), what
-//! the figures mean (`figures`, `threshold`) and whether the log is right (`check::journal`) is decided without clock or
-//! socket. Nothing is printed here, except for an output that is named `-`.
+//! A [`Plan`] is read from a file; [`run`] executes it and returns a [`Summary`]. Scheduling (`pacer`), evaluation
+//! (`measurements`, `threshold`) and log verification (`check::journal`) use neither a clock nor sockets. The crate
+//! prints nothing, except for outputs whose target is `-`.
 
 #![doc = include_str!("../README.md")]
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "figures pass between floats and counts, where `as` saturates; no length comes from foreign bytes"
+    reason = "measurements are converted between floats and counts, where `as` saturates; no length comes from \
+         untrusted input"
 )]
 
 mod action;

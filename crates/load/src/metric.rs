@@ -1,4 +1,4 @@
-//! The table of metrics.
+//! Metric names and types.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -7,12 +7,12 @@ pub(crate) enum Kind {
     Data,
     Gauge,
     Rate,
-    /// Times, in milliseconds.
+    /// Durations, in milliseconds.
     Trend,
 }
 
 impl Kind {
-    /// k6's `type` and `contains`.
+    /// The `type` and `contains` fields of k6's JSON output.
     pub(crate) const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Counter => ("counter", "default"),
@@ -43,7 +43,7 @@ macro_rules! metrics {
     };
 }
 
-// In the order of the summary.
+// Listed in the order in which the summary shows them.
 metrics! {
     Checks "checks" Rate,
     Admin "kafka_admin_duration" Trend,
@@ -69,7 +69,7 @@ metrics! {
 }
 
 impl Metric {
-    /// The tag that it has beside those of its scenario.
+    /// The tag that this metric has in addition to its scenario's tags.
     pub(crate) const fn own_tag(self) -> Option<&'static str> {
         match self {
             Self::Checks => Some("check"),
@@ -78,7 +78,7 @@ impl Metric {
         }
     }
 
-    /// Its name, and on request the one that xk6-kafka has for the same.
+    /// The metric's name, followed by the equivalent xk6-kafka name if `with_xk6` is set.
     pub(crate) fn names(self, with_xk6: bool) -> impl Iterator<Item = &'static str> {
         let alias = match self {
             Self::Sent => Some("kafka_writer_message_count"),

@@ -1,4 +1,4 @@
-//! Where results go. Files are created before the run, so that a wrong name does not cost one.
+//! Result outputs. Files are created before the run, so that a bad path does not waste a run.
 
 mod chart;
 mod html;
@@ -23,7 +23,7 @@ use crate::summary::{Ending, Summary};
 use lines::{Lines, Scribe};
 use series::Series;
 
-/// One `--out KIND=TARGET`.
+/// An output, as specified by `--out KIND=TARGET`.
 #[derive(Clone)]
 pub struct Output {
     form: Form,
@@ -42,7 +42,7 @@ enum Form {
     Otlp,
 }
 
-/// With the target that each has by default.
+/// Each output's name, format and default target.
 const FORMS: [(&str, Form, &str); 10] = [
     ("json", Form::Json, "-"),
     ("csv", Form::Csv, "file.csv"),
@@ -71,7 +71,7 @@ impl FromStr for Output {
     }
 }
 
-// A URL may have a token in it.
+// Omits the target, because a URL may contain a token.
 impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.form.fmt(f)
@@ -79,13 +79,13 @@ impl fmt::Debug for Output {
 }
 
 impl Output {
-    /// Whether it writes to standard output.
+    /// Whether this output writes to standard output.
     pub fn is_stdout(&self) -> bool {
         self.target == "-"
     }
 }
 
-/// A file that is gzipped if its name says so, or standard output.
+/// A file, gzipped if its name ends in `.gz`, or standard output.
 struct Sink {
     name: String,
     to: Target,
@@ -99,7 +99,7 @@ enum Target {
 impl Sink {
     fn create(name: &str) -> Result<Self, String> {
         let file =
-            || File::create(name).map_err(|error| format!("{name} cannot be created: {error}"));
+            || File::create(name).map_err(|error| format!("failed to create {name}: {error}"));
         let to = match name {
             "-" => Target::Plain(BufWriter::new(Box::new(io::stdout()))),
             _ if name.to_lowercase().ends_with(".gz") => {
@@ -192,7 +192,7 @@ impl Outputs {
     }
 }
 
-/// A time since 1970 in one of chrono's formats, in UTC.
+/// Formats a Unix time in UTC with a chrono format string.
 fn date(time: Duration, format: &str) -> impl fmt::Display {
     (chrono::DateTime::UNIX_EPOCH + time).format(format)
 }

@@ -1,4 +1,5 @@
-//! k6's executors: when an iteration starts, and on which virtual user (VU). Times count from the scenario's start.
+//! k6's executors, which decide when each iteration starts and on which virtual user (VU). Times are relative to the
+//! scenario's start.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,15 +8,15 @@ use crate::segment::Segment;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Executor {
-    /// Closed: each VU starts an iteration when its last one has ended.
+    /// Closed model: each VU starts an iteration when its previous one ends.
     Vus { ramps: Vec<Ramp>, ramp_down: Duration },
-    /// Closed, until so many iterations are done by all VUs together, or by each.
+    /// Closed model with a fixed number of iterations, either shared by all VUs or per VU.
     Iterations { vus: u64, iterations: u64, are_shared: bool, longest: Duration },
-    /// Open: iterations are due at a rate a second, however long they take.
+    /// Open model: iterations start at a given rate per second, regardless of how long they take.
     Arrivals { ramps: Vec<Ramp>, prepared: u64, most: u64 },
 }
 
-/// A time during which a number changes evenly.
+/// A period during which a rate or VU count changes linearly.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ramp {
     pub(crate) from: f64,
@@ -33,7 +34,7 @@ pub(crate) struct Iteration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Start(Iteration),
-    /// The VU ends, even in an iteration.
+    /// Stops the VU, even in the middle of an iteration.
     Retire(usize),
 }
 
@@ -49,18 +50,18 @@ pub(crate) struct Counts {
 pub(crate) struct Pacer {
     executor: Executor,
     segment: Segment,
-    /// No iteration starts from then on, and those that run have `grace` to end.
+    /// No iteration starts after this time; running iterations get `grace` to finish.
     end: Duration,
     grace: Duration,
     vus: Vec<Vu>,
     idle: VecDeque<usize>,
-    /// VUs with lower numbers take part.
+    /// The target number of VUs. VUs with a lower index are active.
     wanted: usize,
-    /// VUs that take part no more, with their last iteration and the end of its time.
+    /// VUs that are ramping down: deadline, VU index and number of the running iteration.
     leaving: VecDeque<(Duration, usize, u64)>,
-    /// Number of the next arrival, of all segments.
+    /// Number of the next arrival, counted across all segments.
     arrival: u64,
-    /// Iterations of this segment, if they are counted.
+    /// This segment's total number of iterations, if the executor has a fixed count.
     planned: Option<u64>,
     pub(crate) counts: Counts,
 }
@@ -81,7 +82,7 @@ impl Executor {
         }
     }
 
-    /// The VUs that are prepared before the run, and the most that there can be.
+    /// The number of preallocated VUs and the maximum number of VUs.
     pub(crate) fn vus(&self, segment: Segment) -> (u64, u64) {
         let most = match self {
             Self::Arrivals { prepared, most, .. } => {
@@ -105,7 +106,7 @@ impl Counts {
 impl Pacer {
     pub(crate) fn new(executor: Executor, grace: Duration, segment: Segment) -> Self {
         let planned = match executor {
-            // In proportion to the VUs, since a segment may have none.
+            // Split the iterations in proportion to the VUs, because a segment may have no VUs.
             Executor::Iterations { vus, iterations, are_shared: true, .. } => {
                 let own = segment.range(vus);
                 Some(iterations * own.end / vus - iterations * own.start / vus)
@@ -128,12 +129,12 @@ impl Pacer {
         }
     }
 
-    /// Ends it early; what was planned for later does not count as dropped.
+    /// Stops the scenario early. Iterations scheduled for later are not counted as dropped.
     pub(crate) fn stop(&mut self, now: Duration, grace: Duration) {
         (self.end, self.grace, self.planned) = (self.end.min(now), self.grace.min(grace), None);
     }
 
-    /// From 0 to 1.
+    /// Fraction completed, from 0 to 1.
     pub(crate) fn progress(&self, now: Duration) -> f64 {
         match self.planned {
             Some(planned) => self.counts.complete as f64 / planned.max(1) as f64,
@@ -145,7 +146,7 @@ impl Pacer {
         self.end <= now
     }
 
-    /// Frees an iteration's VU; returns false if it was interrupted before.
+    /// Completes an iteration and frees its VU. Returns false if the iteration was already interrupted.
     pub(crate) fn finished(&mut self, iteration: Iteration) -> bool {
         let vu = self.vus.get_mut(iteration.vu);
         let counts =
@@ -157,7 +158,8 @@ impl Pacer {
         counts
     }
 
-    /// Gives the orders that are due; returns when time alone brings the next, or `None` if the scenario is over.
+    /// Emits the commands that are due. Returns when to call again at the latest, or `None` if the scenario has
+    /// finished.
     pub(crate) fn advance(
         &mut self,
         now: Duration,
@@ -193,7 +195,7 @@ impl Pacer {
 
     fn arrive(&mut self, now: Duration, give: &mut impl FnMut(Order)) -> Duration {
         let (_, most) = self.executor.vus(self.segment);
-        // A rate that this machine cannot make must not keep the caller from doing anything else.
+        // Bound the loop, so that a rate this machine cannot sustain does not starve the caller.
         for _ in 0..ARRIVALS_AT_ONCE {
             let Executor::Arrivals { ramps, .. } = &self.executor else { break };
             let Some(due) = arrival(ramps, self.arrival).filter(|due| *due < self.end) else {
@@ -261,7 +263,7 @@ impl Pacer {
     }
 }
 
-/// The number of VUs at a time. As in k6, a step is taken when the ramp reaches it.
+/// The target number of VUs at `time`. As in k6, the count changes when the ramp reaches the next integer.
 fn level(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
     for ramp in ramps {
         if time < ramp.length {
@@ -273,14 +275,14 @@ fn level(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
     0
 }
 
-/// When the area under the rate reaches `number`.
+/// The time of arrival `number`: when the integral of the rate reaches `number`.
 fn arrival(ramps: &[Ramp], number: u64) -> Option<Duration> {
     let (mut left, mut begin) = (number as f64, Duration::ZERO);
     for Ramp { from, to, length } in ramps {
         let area = (from + to) / 2.0 * length.as_secs_f64();
         if left < area {
             let slope = (to - from) / length.as_secs_f64();
-            // The form of the quadratic's root that also holds without a slope.
+            // This form of the quadratic formula also works when the slope is zero.
             let seconds = 2.0 * left / (from + (from * from + 2.0 * slope * left).max(0.0).sqrt());
             return Some(begin + Duration::try_from_secs_f64(seconds).unwrap_or_default());
         }
@@ -309,7 +311,8 @@ mod tests {
             .collect()
     }
 
-    /// Complete, interrupted and dropped iterations if each takes so long, and when they were due, in milliseconds.
+    /// Simulates iterations that each take `takes_ms`. Returns the complete, interrupted and dropped counts, and the
+    /// due times in milliseconds.
     fn play(executor: &Executor, segment: &str, takes_ms: u64) -> ([u64; 3], Vec<u128>) {
         let mut pacer = Pacer::new(executor.clone(), SECOND, segment.parse().unwrap());
         let (mut now, mut running, mut due) = (Duration::ZERO, VecDeque::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! Keys and values of generated records.
+//! Generates record keys and values.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use crate::error::unknown;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Values {
-    /// Random bytes, followed by this share of zeros.
+    /// Random bytes followed by zeros; `compressibility` is the fraction of zeros.
     Generated {
         size: Size,
         compressibility: f64,
     },
     Template(Vec<Piece>),
-    /// One of these, by chance.
+    /// A value chosen at random from this list.
     Given(Arc<[Vec<u8>]>),
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Keys {
 pub(crate) enum Spread {
     Uniform,
     Sequential,
-    /// The n-th key comes 1/n times as often as the first.
+    /// The n-th key is 1/n as frequent as the first.
     Zipf,
 }
 
@@ -59,14 +59,14 @@ pub(crate) struct Generator {
     value: Vec<u8>,
 }
 
-/// The largest value, in bytes; a broker takes no larger request by default.
+/// Maximum value size in bytes. By default, a broker rejects larger requests.
 pub(crate) const VALUE_MAX: usize = 100 << 20;
 
 pub(crate) fn template(text: &str) -> Result<Vec<Piece>, String> {
     let mut parts = text.split("{{");
     let mut pieces = vec![Piece::Text(parts.next().unwrap_or_default().to_owned())];
     for part in parts {
-        let (field, text) = part.split_once("}}").ok_or("`{{` is not closed by `}}`")?;
+        let (field, text) = part.split_once("}}").ok_or("`{{` has no closing `}}`")?;
         let piece = match field.split_whitespace().collect::<Vec<_>>()[..] {
             ["number"] => Some(Piece::Number),
             ["key"] => Some(Piece::Key),
@@ -97,12 +97,12 @@ impl Generator {
         Self { values, keys, random: Rng::with_seed(seed), key: Vec::new(), value: Vec::new() }
     }
 
-    /// Key and value of a producer's record with this number.
+    /// Generates the key and value of the record with this sequence number.
     pub(crate) fn next(&mut self, number: u64, millis: i64) -> (Option<&[u8]>, &[u8]) {
         let Self { values, keys, random, key, value } = self;
         key.clear();
         value.clear();
-        // Writing to memory does not fail.
+        // Writing to a Vec cannot fail.
         let _ = keys.map(|keys| write!(key, "{}", keys.pick(number, random)));
         let value = match values {
             Values::Given(all) => all.get(random.usize(..all.len())).unwrap_or(value),
@@ -140,7 +140,7 @@ impl Size {
         match self {
             Self::Between(least, most) => random.usize(least..=most),
             Self::Normal { mean, deviation } => {
-                // Box and Muller's transform.
+                // Box-Muller transform.
                 let normal = (-2.0 * (1.0 - random.f64()).ln()).sqrt()
                     * (std::f64::consts::TAU * random.f64()).cos();
                 ((mean + deviation * normal).round() as usize).min(VALUE_MAX)
@@ -154,7 +154,8 @@ impl Keys {
         match self.spread {
             Spread::Uniform => random.u64(..self.count),
             Spread::Sequential => number % self.count,
-            // Ranks are drawn with weight ln(1 + 1/n) and thinned to 1/n; at least 69 % of the draws are kept.
+            // Rejection sampling: ranks are drawn with weight ln(1 + 1/n) and thinned to 1/n. At least 69% of the draws
+            // are accepted.
             Spread::Zipf => loop {
                 let rank = (self.count as f64 + 1.0).powf(random.f64()).floor();
                 if random.f64() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {

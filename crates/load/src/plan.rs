@@ -1,4 +1,4 @@
-//! What a load consists of. Every mistake in a file is found here, before anything is sent.
+//! The plan of a load test. Files are fully validated here, before anything is sent.
 
 mod file;
 mod omb;
@@ -21,7 +21,8 @@ use crate::payload::{Keys, Values};
 use crate::threshold::Threshold;
 use crate::trend::Stat;
 
-/// Scenarios with their topics and thresholds. It has no `Debug`, since clients' settings may have passwords.
+/// Scenarios with their topics and thresholds. Does not implement `Debug`, because client configs may contain
+/// passwords.
 pub struct Plan {
     pub(crate) name: String,
     pub(crate) driver: String,
@@ -30,9 +31,9 @@ pub struct Plan {
     pub(crate) deletes_topics: bool,
     pub(crate) setup_timeout: Duration,
     pub(crate) teardown_timeout: Duration,
-    /// Figures of this first time are not in the totals.
+    /// Measurements from this initial period are excluded from the totals.
     pub(crate) warmup: Duration,
-    /// Keys of Kafka's clients.
+    /// Kafka client configs.
     pub(crate) client: BTreeMap<String, String>,
     pub(crate) scenarios: Vec<Scenario>,
     pub(crate) faults: Vec<Fault>,
@@ -44,17 +45,17 @@ pub struct Plan {
 #[derive(Clone)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
-    /// For people.
+    /// Human-readable description.
     pub(crate) about: String,
     pub(crate) executor: Executor,
     pub(crate) start: Duration,
     pub(crate) grace: Duration,
-    /// With `scenario`.
+    /// Includes the `scenario` tag.
     pub(crate) tags: Tags,
     pub(crate) client: BTreeMap<String, String>,
     pub(crate) topics: Vec<String>,
     pub(crate) group: Option<String>,
-    /// In an iteration.
+    /// Records per iteration.
     pub(crate) records: u64,
     pub(crate) values: Values,
     pub(crate) keys: Option<Keys>,
@@ -64,13 +65,13 @@ pub(crate) struct Scenario {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    /// With readers it is `e2e`.
+    /// The `produce` action, or `e2e` if it has readers.
     Produce {
         producers: usize,
         readers: Option<Readers>,
     },
     Consume,
-    /// With a topic to read it copies.
+    /// If `from` is set, copies records from that topic.
     Transaction {
         abort_rate: f64,
         from: Option<String>,
@@ -83,11 +84,11 @@ pub(crate) enum Action {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Readers {
-    /// Each reads every record.
+    /// Each subscription reads every record.
     pub(crate) subscriptions: usize,
-    /// In a subscription.
+    /// Consumers per subscription.
     pub(crate) consumers: usize,
-    /// They begin when so many bytes are acknowledged.
+    /// The consumers start once this many bytes have been acknowledged.
     pub(crate) backlog: u64,
 }
 
@@ -100,20 +101,20 @@ pub(crate) enum AdminCall {
 }
 
 impl Plan {
-    /// Reads YAML, or TOML if the name ends in `.toml`. `tags` are added to every sample.
+    /// Reads a YAML file, or a TOML file if the name ends in `.toml`. `tags` are added to every sample.
     ///
     /// # Errors
-    /// [`LoadError::Invalid`], with the file and the key.
+    /// Returns [`LoadError::Invalid`], naming the file and the key, if the file is unreadable or invalid.
     pub fn read(path: &Path, tags: &BTreeMap<String, String>) -> Result<Self, LoadError> {
         tree::load(path)
             .and_then(|tree| file::read(&tree, path, tags))
             .map_err(|why| invalid(path, &why))
     }
 
-    /// Reads a workload and a driver of the OpenMessaging Benchmark.
+    /// Reads an OpenMessaging Benchmark workload file and driver file.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// Same as [`Self::read`].
     pub fn read_omb(
         workload: &Path,
         driver: &Path,
@@ -127,12 +128,12 @@ impl Plan {
             .map_err(|why| invalid(workload, &why))
     }
 
-    /// `bootstrap.servers`, if the file has it.
+    /// The file's `bootstrap.servers`, if set.
     pub fn brokers(&self) -> Option<&str> {
         self.brokers.as_deref()
     }
 
-    /// The name of each scenario and what it does; faults come last.
+    /// The name and description of each scenario, followed by those of the faults.
     pub fn describe(&self) -> impl Iterator<Item = (&str, String)> {
         let scenarios = self.scenarios.iter().map(|it| (it.name.as_str(), it.about.clone()));
         scenarios.chain(self.faults.iter().map(|it| (it.name.as_str(), it.about())))
@@ -148,7 +149,7 @@ impl Scenario {
         matches!(self.action, Action::Produce { .. } | Action::Transaction { .. })
     }
 
-    /// The topic that it copies.
+    /// The topic that this scenario copies from, if any.
     pub(crate) fn source(&self) -> Option<&String> {
         if let Action::Transaction { from, .. } = &self.action { from.as_ref() } else { None }
     }

@@ -1,4 +1,4 @@
-//! A run from its setup to its results.
+//! Executes a run: setup, load, checks, teardown and reporting.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -23,31 +23,31 @@ use crate::summary::{Ending, Summary};
 use crate::units::{millis, time};
 use crate::{faults, topics};
 
-/// What a run needs beside its plan.
+/// Options for a run that are not part of its plan.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct RunOptions {
-    /// How the cluster is reached; the plan's keys for clients come on top.
+    /// Connection options. The plan's client configs override them.
     pub client: ClientOptions,
-    /// Where results go.
+    /// Where to write the results.
     pub outputs: Vec<Output>,
-    /// This machine's part.
+    /// The part of the load that this machine generates.
     pub segment: Segment,
-    /// The address at which `ottla dev --nodes N` takes orders.
+    /// The control address of `ottla dev --nodes N`, for injecting faults.
     pub faults: Option<String>,
-    /// Whether outputs also get metrics under the names of xk6-kafka.
+    /// Whether outputs also report metrics under their xk6-kafka names.
     pub xk6_names: bool,
 }
 
-/// What a person may want to see meanwhile.
+/// A progress event during a run, for display to the user.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// Several times a second: the time since the start, and each scenario.
+    /// The elapsed time and each scenario's progress. Sent several times per second.
     Running(Duration, &'a [Progress]),
-    /// Records that were read back, and that were sent.
+    /// The numbers of records read back so far and of records sent.
     Checking(u64, u64),
-    /// Something is not as planned.
+    /// A warning message.
     Warning(&'a str),
 }
 
@@ -55,10 +55,10 @@ struct Run<'a> {
     options: RunOptions,
     admin: Admin,
     outputs: Outputs,
-    /// Topics that the setup has made.
+    /// Topics created during setup.
     created: Vec<String>,
     scenarios: Vec<Arc<Running>>,
-    /// Since the last point of the plots.
+    /// Measurements since the last timeline point.
     period: Figures,
     summary: Summary,
     told_warnings: usize,
@@ -66,7 +66,7 @@ struct Run<'a> {
 }
 
 impl RunOptions {
-    /// The whole load, without outputs.
+    /// Options for generating the entire load, with no outputs.
     pub fn new(client: ClientOptions) -> Self {
         Self {
             client,
@@ -78,10 +78,10 @@ impl RunOptions {
     }
 }
 
-/// Carries a plan out. When `interrupt` ends, the load ends early, and is still checked and reported.
+/// Executes a plan. If `interrupt` completes, the load stops early but is still checked and reported.
 ///
 /// # Errors
-/// When the load cannot begin. What goes wrong later is in the summary.
+/// Fails if the load cannot start. Later failures are reported in the summary.
 pub async fn run(
     plan: Plan,
     options: RunOptions,
@@ -128,7 +128,7 @@ fn settings(options: &RunOptions, keys: &BTreeMap<String, String>) -> Result<Set
         .map_err(|error| LoadError::Invalid(error.to_string()))
 }
 
-/// With the defaults that suit a load.
+/// The scenario's client settings, with defaults suited to load testing.
 fn settings_of(options: &RunOptions, scenario: &Scenario) -> Result<Settings, LoadError> {
     let mut all = settings(options, &scenario.client)?;
     let is_unset = |key| !scenario.client.contains_key(key);
@@ -206,7 +206,7 @@ impl Run<'_> {
         }
         self.scenarios.iter().for_each(|scenario| scenario.gauge());
         self.collect(end);
-        // A last short moment would show as a dip in every rate.
+        // Drop a short final period, which would show as a dip in every rate.
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
             self.summary.timeline.push(self.period.condense());
         }
@@ -215,10 +215,10 @@ impl Run<'_> {
         for fault in faults.join_all().await {
             match fault {
                 Ok(Some(fault)) => self.summary.faults.push(fault),
-                Ok(None) => self
-                    .summary
-                    .warnings
-                    .push("the load has ended before the time of a fault".to_owned()),
+                Ok(None) => self.summary.warnings.push(
+                    "a fault was not injected because the load ended before its start time"
+                        .to_owned(),
+                ),
                 Err(why) => self.summary.fail(Ending::Failed, why),
             }
         }
@@ -228,7 +228,7 @@ impl Run<'_> {
         let Summary { plan, figures, timeline, .. } = &self.summary;
         let warmup_ends = figures.from < plan.warmup && plan.warmup <= now;
         let is_new_second = figures.to.as_secs() < now.as_secs();
-        // Plots of long runs get coarser, so that a week has about 5,000 points.
+        // Periods get longer as the run goes on, so that a week needs about 5,000 points.
         let period = 1 << (timeline.len() / 500);
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.gauge());
@@ -246,7 +246,7 @@ impl Run<'_> {
                 plan.thresholds.iter().find(|it| plan.warmup <= now && it.aborts(figures))
             {
                 let why = format!(
-                    "the run ends early, since a threshold of {} with abortOnFail is crossed",
+                    "stopping the run early: a threshold on {} with abortOnFail was crossed",
                     crossed.name
                 );
                 self.summary.warnings.extend(self.summary.cut_short.is_none().then_some(why));
@@ -278,7 +278,7 @@ impl Run<'_> {
         (self.tell)(Event::Running(now, &self.summary.scenarios));
     }
 
-    /// Tells new warnings, and the first error of each kind.
+    /// Reports new warnings and the first error for each error code.
     fn warn(&mut self) {
         for scenario in &self.scenarios {
             for text in scenario.meter.lock().errors.values_mut().filter(|text| !text.is_empty()) {
@@ -324,10 +324,8 @@ impl Run<'_> {
         let idle = self.summary.plan.scenarios.iter().any(Scenario::writes)
             && self.summary.figures.of(Metric::Sent).count == 0;
         if idle && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted) {
-            self.summary.fail(
-                Ending::Failed,
-                "the cluster has not acknowledged a single record".to_owned(),
-            );
+            self.summary
+                .fail(Ending::Failed, "the cluster did not acknowledge any records".to_owned());
         }
     }
 
@@ -336,16 +334,14 @@ impl Run<'_> {
             return;
         }
         if !self.options.segment.is_whole() {
-            return self
-                .summary
-                .warnings
-                .push("the topics are kept, since other segments may still use them".to_owned());
+            return self.summary.warnings.push(
+                "not deleting the topics because other segments may still be using them".to_owned(),
+            );
         }
         if !self.summary.examples.is_empty() {
-            return self
-                .summary
-                .warnings
-                .push("the topics are kept, since they show why checks have failed".to_owned());
+            return self.summary.warnings.push(
+                "not deleting the topics, so that the failed checks can be investigated".to_owned(),
+            );
         }
         match timeout(
             self.summary.plan.teardown_timeout,
@@ -354,7 +350,9 @@ impl Run<'_> {
         .await
         {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => self.summary.fail(Ending::Failed, format!("teardown: {error}")),
+            Ok(Err(error)) => {
+                self.summary.fail(Ending::Failed, format!("teardown failed: {error}"))
+            }
             Err(_) => self.summary.fail(
                 Ending::TeardownTimeout,
                 "the topics were not deleted within `teardownTimeout`".to_owned(),

@@ -1,9 +1,9 @@
-//! The part of a load that one machine makes. Segments that meet make all of it, each iteration once.
+//! The part of a load that one machine generates. Segments that together cover 0:1 run every iteration exactly once.
 
 use std::ops::Range;
 use std::str::FromStr;
 
-/// As k6's `--execution-segment`: `0:1/3`, `25%:50%`, or an end alone.
+/// An execution segment in the syntax of k6's `--execution-segment`: `0:1/3`, `25%:50%`, or only the end.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Segment {
     from: f64,
@@ -28,7 +28,7 @@ impl FromStr for Segment {
         let (from, to) = text.split_once(':').unwrap_or(("0", text));
         match fraction(from).zip(fraction(to)) {
             Some((from, to)) if 0.0 <= from && from < to && to <= 1.0 => Ok(Self { from, to }),
-            _ => Err("a segment is a part of 0:1, such as 0:1/3 or 25%:50%".to_owned()),
+            _ => Err("expected a range within 0:1, such as 0:1/3 or 25%:50%".to_owned()),
         }
     }
 }
@@ -42,7 +42,7 @@ impl Segment {
         self.from == 0.0
     }
 
-    /// Its part of so many things.
+    /// This segment's share of the indexes `0..count`.
     pub(crate) fn range(self, count: u64) -> Range<u64> {
         let at = |fraction: f64| (count as f64 * fraction).round() as u64;
         at(self.from)..at(self.to)
@@ -52,7 +52,8 @@ impl Segment {
         self.range(count).end - self.range(count).start
     }
 
-    /// Multiples of the golden ratio spread evenly, so every segment has an even rate.
+    /// Whether an arrival belongs to this segment. Multiples of the golden ratio are evenly distributed, so every
+    /// segment gets a steady rate.
     pub(crate) fn has_arrival(self, number: u64) -> bool {
         let place =
             (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64;

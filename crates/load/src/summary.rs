@@ -1,4 +1,4 @@
-//! The results of a run, and k6's two forms of them: the text at its end, and the JSON of `--summary-export`.
+//! The results of a run, in k6's two formats: the end-of-test text summary and the JSON of `--summary-export`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,19 +15,19 @@ use crate::plan::Plan;
 use crate::trend::{Stat, Values};
 use crate::units::{number, percent, size, time};
 
-/// How a run has ended.
+/// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ending {
-    /// All thresholds hold.
+    /// All thresholds passed.
     Passed,
-    /// A threshold is crossed.
+    /// At least one threshold was crossed.
     Crossed,
-    /// The caller has ended it.
+    /// The caller interrupted the run.
     Interrupted,
-    /// Its topics were not deleted in time.
+    /// The topics were not deleted within the teardown timeout.
     TeardownTimeout,
-    /// A fault, an output or the teardown has failed, or no record was acknowledged; a warning has said which.
+    /// A fault, an output or the teardown failed, or no record was acknowledged. A warning gives the reason.
     Failed,
 }
 
@@ -35,12 +35,12 @@ pub enum Ending {
 pub struct Summary {
     pub(crate) plan: Plan,
     pub(crate) brokers: String,
-    /// Since 1970.
+    /// Start time, since the Unix epoch.
     pub(crate) started: Duration,
     pub(crate) figures: Figures,
     pub(crate) timeline: Vec<Period>,
     pub(crate) scenarios: Vec<Progress>,
-    /// As they have happened.
+    /// The injected faults, with their actual timing.
     pub(crate) faults: Vec<Fault>,
     pub(crate) examples: BTreeMap<Check, Vec<String>>,
     pub(crate) warnings: Vec<String>,
@@ -48,14 +48,14 @@ pub struct Summary {
     failure: Option<Ending>,
 }
 
-/// A metric, or a part of it.
+/// A summary row: a metric or a submetric.
 pub(crate) struct Row {
     pub(crate) metric: Metric,
     pub(crate) name: String,
     pub(crate) values: Values,
 }
 
-/// One condition of a threshold.
+/// The result of one threshold condition.
 pub(crate) struct Judged<'a> {
     pub(crate) name: &'a str,
     pub(crate) condition: &'a str,
@@ -85,13 +85,13 @@ impl Summary {
         self.warnings.push(why);
     }
 
-    /// How the run has ended.
+    /// The outcome of the run.
     pub fn ending(&self) -> Ending {
         let crossed = (!self.crossed().is_empty()).then_some(Ending::Crossed);
         self.cut_short.or(crossed).or(self.failure).unwrap_or(Ending::Passed)
     }
 
-    /// The metrics whose thresholds are crossed.
+    /// The names of the metrics whose thresholds were crossed.
     pub fn crossed(&self) -> BTreeSet<&str> {
         self.thresholds().iter().filter(|it| !it.holds).map(|it| it.name).collect()
     }
@@ -120,7 +120,7 @@ impl Summary {
         judged.collect()
     }
 
-    /// Each check that was made, with how often it has passed and failed.
+    /// Each check that ran, with its pass and fail counts.
     pub(crate) fn checks(&self) -> impl Iterator<Item = (Check, u64, u64)> {
         let values = Check::ALL.map(|check| {
             (check, self.figures.select(Metric::Checks, |_, own| own == Some(check.name())))
@@ -131,7 +131,7 @@ impl Summary {
             .map(|(check, it)| (check, it.sum as u64, it.count - it.sum as u64))
     }
 
-    /// The metrics that have values or thresholds, each followed by its parts.
+    /// The metrics that have values or thresholds, each followed by its submetrics.
     pub(crate) fn rows(&self) -> Vec<Row> {
         let mut rows = Vec::new();
         for metric in Metric::ALL.iter().copied() {
@@ -183,7 +183,7 @@ impl Summary {
         }
     }
 
-    /// As k6 prints it at the end; `color` paints the marks.
+    /// Formats the summary like k6's end-of-test summary. `color` enables ANSI colors for the pass and fail marks.
     pub fn text(&self, color: bool) -> String {
         let mark = |holds| match (holds, color) {
             (true, false) => "✓",
@@ -281,7 +281,7 @@ impl Summary {
         text
     }
 
-    /// As k6's `--summary-export`, in which a threshold is true if it is crossed.
+    /// Formats the summary like k6's `--summary-export`, where `true` means that a threshold was crossed.
     pub fn json(&self) -> Value {
         let thresholds = self.thresholds();
         let metric = |Row { name, values, .. }: Row| {
@@ -330,7 +330,7 @@ impl Summary {
     }
 }
 
-/// A whole number has no fraction, as in JavaScript.
+/// Converts a number to JSON. As in JavaScript, integers have no decimal point.
 fn plain(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as u64) } else { json!(value) }
 }

@@ -1,4 +1,4 @@
-//! k6's thresholds: `kafka_e2e_latency{scenario:orders}` with `p(99)<200`.
+//! k6 thresholds, such as `p(99)<200` on `kafka_e2e_latency{scenario:orders}`.
 
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::plan::Scenario;
 use crate::trend::{Stat, Values};
 use crate::units::{millis, parse_time};
 
-/// Some series of a metric, and the conditions for them.
+/// A metric, optionally filtered by tags, and the conditions that it must meet.
 #[derive(Clone, Debug)]
 pub(crate) struct Threshold {
     pub(crate) name: String,
@@ -27,12 +27,12 @@ pub(crate) struct Condition {
     pub(crate) stat: Stat,
     holds_if: &'static [Ordering],
     limit: f64,
-    /// From when on crossing it ends the run.
+    /// If set, crossing the threshold after this time aborts the run.
     pub(crate) aborts_from: Option<Duration>,
 }
 
 impl Threshold {
-    /// Fails if no scenario can ever give it a value.
+    /// Parses a metric name with optional tags. Fails if no scenario can produce a value for it.
     pub(crate) fn new(name: &str, scenarios: &[Scenario]) -> Result<Self, String> {
         let (word, tags) = name.split_once('{').unwrap_or((name, "}"));
         let metric = Metric::ALL.iter().copied().find(|it| it.name() == word.trim());
@@ -42,7 +42,7 @@ impl Threshold {
         let pair = |pair: &str| pair.split_once(':').map(|(tag, value)| (clean(tag), clean(value)));
         let tags =
             tags.strip_suffix('}').and_then(|all| all.split_terminator(',').map(pair).collect());
-        let tags: Tags = tags.ok_or("tags are written as {name:value,name:value}")?;
+        let tags: Tags = tags.ok_or("tags must have the form {name:value,name:value}")?;
         for (tag, value) in &tags {
             let known: Vec<&str> = match metric.own_tag().filter(|own| own == tag) {
                 Some("check") => Check::ALL.map(Check::name).into(),
@@ -92,7 +92,7 @@ impl Threshold {
         })
     }
 
-    /// Each condition with the figure that it is about.
+    /// Each condition with the current value of its statistic.
     pub(crate) fn evaluate(
         &self,
         figures: &Figures,
@@ -103,7 +103,7 @@ impl Threshold {
             .map(move |condition| (condition, values.stat(condition.stat, seconds)))
     }
 
-    /// Whether the run must end now.
+    /// Whether a crossed condition aborts the run now.
     pub(crate) fn aborts(&self, figures: &Figures) -> bool {
         let is_armed = |it: &Condition| it.aborts_from.is_some_and(|from| from <= figures.to);
         self.conditions.iter().any(is_armed)
@@ -127,12 +127,12 @@ impl Condition {
         let found =
             SIGNS.iter().find_map(|(sign, holds_if)| Some((text.split_once(sign)?, *holds_if)));
         let ((stat, limit), holds_if) =
-            found.ok_or_else(|| format!("`{text}` is no comparison such as p(99)<200"))?;
+            found.ok_or_else(|| format!("`{text}` is not a comparison such as p(99)<200"))?;
         let (stat, limit) = (stat.trim(), limit.trim());
         let known: Vec<String> = Stat::of(kind).iter().map(Stat::to_string).collect();
         let wrong = || {
             unknown(
-                &format!("figure of a {}", kind.words().0),
+                &format!("{} statistic", kind.words().0),
                 stat,
                 known.iter().map(String::as_str),
             )
@@ -141,11 +141,12 @@ impl Condition {
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
         let number =
             number.or_else(|| parse_time(limit).filter(|_| kind == Kind::Trend).map(millis));
-        let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is no number"))?;
+        let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
         Ok(Self { text: text.to_owned(), stat, holds_if, limit, aborts_from: None })
     }
 
-    /// Unlike in k6 it does not hold without a value: a cluster that delivers nothing has no good latency.
+    /// Unlike in k6, a condition fails if there is no value: a cluster that delivers nothing must not pass a latency
+    /// threshold.
     pub(crate) fn holds(&self, value: Option<f64>) -> bool {
         value
             .and_then(|value| value.partial_cmp(&self.limit))

@@ -1,4 +1,4 @@
-//! The topics of a run: made before it, and removed after it if the file says so.
+//! Creates the topics before a run, and deletes them afterwards if the plan requests it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,19 +10,19 @@ use crate::plan::Plan;
 
 pub(crate) type Offsets = BTreeMap<PartitionIndex, Offset>;
 
-/// Creates the missing topics of `setup`, and adds their names to `created`.
+/// Creates the topics in `setup` that do not exist yet, and adds their names to `created`.
 pub(crate) async fn create(
     admin: &Admin,
     plan: &Plan,
     created: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> Result<(), ClientError> {
-    // One at a time, since a controller limits the partitions of a request.
+    // One at a time, because the controller limits the number of partitions per request.
     for topic in &plan.topics {
         match admin.create_topics(std::slice::from_ref(topic), false).await?.pop() {
             Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => {
                 warnings.push(format!(
-                    "topic {} exists already; it is used as it is, and kept",
+                    "topic {} already exists; it is used unchanged and will not be deleted",
                     topic.name
                 ));
             }
@@ -33,7 +33,8 @@ pub(crate) async fn create(
     Ok(())
 }
 
-/// Where the topics of all scenarios end now. Waits until new ones have leaders, for as long as the caller lets it.
+/// The current end offsets of all scenarios' topics. Waits indefinitely for new topics to get leaders, so the caller
+/// must apply a timeout.
 pub(crate) async fn ends(
     admin: &Admin,
     plan: &Plan,
@@ -75,5 +76,5 @@ pub(crate) async fn delete(admin: &Admin, topics: &[String]) -> Result<(), Clien
     Ok(())
 }
 
-/// Between two attempts.
+/// Backoff between retries, also used as the poll timeout.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! The values of one series, added up in bounded memory.
+//! Aggregates the values of a series in bounded memory.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 
 use crate::metric::Kind;
 
-/// A figure of a series, with k6's names.
+/// A statistic of a series, named as in k6.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Stat {
     Count,
@@ -27,7 +27,7 @@ pub(crate) struct Values {
     last: f64,
     min: f64,
     max: f64,
-    /// Of a trend, with three significant digits.
+    /// Only for trends: the values in microseconds, with three significant digits.
     micros: Option<Histogram<u64>>,
 }
 
@@ -50,7 +50,7 @@ impl Stat {
         (0.0..=100.0).contains(&percent).then_some(Self::Percentile(percent))
     }
 
-    /// The figures of a kind; a trend has every other percentile too.
+    /// The standard statistics for a metric kind. A trend also supports any other percentile.
     pub(crate) const fn of(kind: Kind) -> &'static [Self] {
         use Stat::Percentile;
         match kind {
@@ -90,7 +90,7 @@ impl fmt::Display for Stat {
 impl Values {
     pub(crate) fn new(kind: Kind) -> Self {
         let micros = (kind == Kind::Trend)
-            .then(|| Histogram::new(3).expect("up to five digits are supported"));
+            .then(|| Histogram::new(3).expect("histograms support up to five significant digits"));
         Self { kind, count: 0, sum: 0.0, last: 0.0, min: f64::INFINITY, max: 0.0, micros }
     }
 
@@ -99,7 +99,7 @@ impl Values {
         self.sum += value * times as f64;
         (self.last, self.min, self.max) = (value, self.min.min(value), self.max.max(value));
         if let Some(micros) = &mut self.micros {
-            // It grows by itself, so no time is out of its range.
+            // The histogram resizes automatically, so no value is out of range.
             let _ = micros.record_n((value * 1e3 + 0.5) as u64, times);
         }
     }
@@ -115,14 +115,15 @@ impl Values {
         }
     }
 
-    /// Adds another series of the same time. The values of gauges add up; their extremes are those of a single series.
+    /// Merges another series that covers the same period. Gauge values are summed; the minimum and maximum remain those
+    /// of a single series.
     pub(crate) fn join(&mut self, other: &Self) {
         let last = self.last + other.last;
         self.append(other);
         self.last = last;
     }
 
-    /// `None` without values, except for counters.
+    /// Computes a statistic. Returns `None` if there are no values, except for counters.
     pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
         let counts = matches!(self.kind, Kind::Counter | Kind::Data);
         Some(match stat {

@@ -1,8 +1,8 @@
-//! Times and sizes as k6 reads and prints them.
+//! Parses and formats durations and sizes as k6 does.
 
 use std::time::Duration;
 
-/// `1m30s`, `250ms`; a bare number counts milliseconds. At most a year.
+/// Parses a duration such as `1m30s` or `250ms`, up to one year. A bare number means milliseconds.
 pub(crate) fn parse_time(text: &str) -> Option<Duration> {
     const UNITS: [(&str, f64); 7] = [
         ("us", 1e-6),
@@ -18,7 +18,7 @@ pub(crate) fn parse_time(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().filter(|time| time.as_secs() <= 365 * 86400)
 }
 
-/// `512`, `1KiB`, `1.5 MB`.
+/// Parses a size such as `512`, `1KiB` or `1.5 MB`.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     const UNITS: [(&str, f64); 7] = [
         ("b", 1.0),
@@ -44,7 +44,7 @@ fn sum(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     words.chunks(2).map(part).sum::<Option<f64>>().filter(|_| !words.is_empty())
 }
 
-/// Without zeros at the end.
+/// Formats a number without trailing zeros.
 pub(crate) fn number(value: f64, decimals: usize) -> String {
     let text = format!("{value:.decimals$}");
     if text.contains('.') {
@@ -74,7 +74,7 @@ pub(crate) fn size(bytes: f64) -> String {
     scaled(bytes, [" B", " kB", " MB", " GB", " TB"])
 }
 
-/// `12.5k`.
+/// Formats a count with a metric prefix, such as `12.5k`.
 pub(crate) fn short(count: f64) -> String {
     scaled(count, ["", "k", "M", "G", "T"])
 }
@@ -86,7 +86,7 @@ fn scaled(value: f64, units: [&str; 5]) -> String {
     format!("{}{unit}", number(value / scale, if value < 10.0 * scale { 2 } else { 1 }))
 }
 
-/// Rounded down, so that 100 % means all.
+/// Formats a percentage, rounded down so that 100% is only shown for exactly 1.
 pub(crate) fn percent(rate: f64) -> String {
     format!("{:.2}%", (rate * 1e4 + 1e-9).floor() / 100.0)
 }

@@ -2,11 +2,11 @@
 //!
 //! `cargo run -p ottla-log --release --example append -- [DIRECTORY] [BATCH_BYTES]`
 
-#![allow(clippy::print_stdout, reason = "an example talks")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "it reads a clock for the core"
+    reason = "the example measures elapsed time"
 )]
 
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let storage = Arc::new(FsStorage::default());
     let config = Arc::new(LogConfig { segment_bytes: 64 << 20, ..LogConfig::default() });
     let now = WallTime::from_millis(1);
-    let partition = TopicPartition::parse("example-0").ok_or("a partition")?;
+    let partition = TopicPartition::parse("example-0").ok_or("invalid partition name")?;
     let mut log = PartitionLog::create(
         Arc::clone(&storage),
         &parent,
@@ -70,7 +70,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let each = |time: Duration, count: usize| time.as_secs_f64() * 1e6 / count.max(1) as f64;
     println!("{rounds} batches of {} bytes, {} segments", batch.len(), log.segment_count());
     println!(
-        "prepare {:.2} us, append {:.2} us a batch",
+        "prepare {:.2} us, append {:.2} us per batch",
         each(preparing, rounds),
         each(appending, rounds)
     );

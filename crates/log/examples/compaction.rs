@@ -1,9 +1,9 @@
-//! A table in a log: compaction keeps the newest value of each key and removes older ones.
+//! A log used as a key-value table: compaction keeps the latest value of each key and removes older values.
 //!
 //! `cargo run -p ottla-log --example compaction`
 
-#![allow(clippy::print_stdout, reason = "an example talks")]
-#![allow(clippy::disallowed_methods, reason = "it removes its own folder")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
+#![allow(clippy::disallowed_methods, reason = "the example removes its temporary directory")]
 
 use std::error::Error;
 use std::ops::ControlFlow;
@@ -17,7 +17,7 @@ const NOW: WallTime = WallTime::from_millis(0);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let parent = std::env::temp_dir().join(format!("ottla-compaction-{}", std::process::id()));
-    let partition = TopicPartition::parse("table-0").ok_or("a partition")?;
+    let partition = TopicPartition::parse("table-0").ok_or("invalid partition name")?;
     let config = LogConfig { compact: true, delete: false, ..LogConfig::default() };
     let storage = Arc::new(FsStorage::default());
     let (start, config) = (Offset(0), Arc::new(config));
@@ -31,14 +31,14 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         let prepared = log.config().prepare(batch.build()?, AppendOrigin::Client, NOW)?;
         log.append(&prepared, LeaderEpoch(0), NOW)?;
     }
-    // Only closed segments that are on disk are compacted.
+    // Only inactive segments that have been flushed are compacted.
     log.roll(NOW)?;
     log.flush()?;
     let before = log.size_bytes();
     let end = log.end_offset();
     let cleanable = log.cleanable(None, end, NOW)?;
-    let mut job = log.prepare_compaction(cleanable, NOW)?.ok_or("something to compact")?;
-    // A real program would wait here, to limit its reads and writes.
+    let mut job = log.prepare_compaction(cleanable, NOW)?.ok_or("nothing to compact")?;
+    // A real program would sleep here to throttle its I/O.
     let mut pace = |_bytes| ControlFlow::Continue(());
     let mut map = job.offset_map(MapSettings { memory: 1 << 20, load: 0.9, seed: 0 });
     job.index(&mut map, &mut pace)?;

@@ -1,12 +1,12 @@
-//! A custom storage: the file system, with a counter of syncs.
+//! A custom `Storage` implementation that wraps the file system and counts syncs.
 //!
 //! `cargo run -p ottla-log --example storage`
 
-#![allow(clippy::print_stdout, reason = "an example talks")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a storage is where files are touched"
+    reason = "a storage implementation accesses files directly"
 )]
 
 use std::error::Error;
@@ -99,7 +99,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let parent = std::env::temp_dir().join(format!("ottla-storage-{}", std::process::id()));
     let storage = Arc::new(Counted::default());
     let syncs = Arc::clone(&storage.syncs);
-    let partition = TopicPartition::parse("counted-0").ok_or("a partition")?;
+    let partition = TopicPartition::parse("counted-0").ok_or("invalid partition name")?;
     let config = Arc::new(LogConfig::default());
     let now = WallTime::from_millis(0);
     let mut log = PartitionLog::create(storage, &parent, partition, None, Offset(0), config, now)?;
@@ -110,13 +110,13 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         log.append(&prepared, LeaderEpoch(0), now)?;
     }
     assert_eq!(syncs.load(Ordering::Relaxed), 0, "an append does not sync");
-    // Syncs of the log's file, of the names in its directory, and of the directory's own name.
+    // Syncs the segment file, the partition directory and its parent directory.
     log.flush()?;
     let first = syncs.load(Ordering::Relaxed);
     println!("100 appends became durable with {first} syncs");
     assert!((1..10).contains(&first));
     log.flush()?;
-    assert_eq!(syncs.load(Ordering::Relaxed), first, "there is nothing to sync twice");
+    assert_eq!(syncs.load(Ordering::Relaxed), first, "a second flush has nothing to sync");
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }

@@ -1,9 +1,12 @@
-//! A log as a queue: one thread appends, another one reads new records as soon as they arrive.
+//! A log used as a queue: one thread appends, and another reads new records as soon as they arrive.
 //!
 //! `cargo run -p ottla-log --example tailing`
 
-#![allow(clippy::print_stdout, reason = "an example talks")]
-#![allow(clippy::disallowed_methods, reason = "it has threads of its own; the crate has none")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the example spawns threads, unlike the crate itself"
+)]
 
 use std::error::Error;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -14,7 +17,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 
 const RECORDS: u64 = 5;
 
-/// A log that several threads use, and a signal that it has grown.
+/// A log shared between threads, with a condition variable that signals appends.
 struct Shared {
     log: Mutex<PartitionLog<FsStorage>>,
     grown: Condvar,
@@ -22,7 +25,7 @@ struct Shared {
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let parent = std::env::temp_dir().join(format!("ottla-tailing-{}", std::process::id()));
-    let partition = TopicPartition::parse("queue-0").ok_or("a partition")?;
+    let partition = TopicPartition::parse("queue-0").ok_or("invalid partition name")?;
     let storage = Arc::new(FsStorage::default());
     let config = Arc::new(LogConfig::default());
     let now = WallTime::from_millis(0);

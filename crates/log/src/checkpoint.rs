@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use ottla_types::{BrokerEpoch, DirectoryId, NodeId, Offset, TopicId, TopicPartition, Uuid};
 
-/// The lines of a checkpoint: a version, which must be 0, a count, and that many lines.
+/// Returns the entry lines of a checkpoint file, which consists of a version (must be 0), a count, and that many lines.
 ///
 /// Kafka creates a checkpoint empty and writes it later, so an empty file has no entries.
 pub(crate) fn counted_lines(text: &str) -> Result<Vec<&str>, String> {
@@ -15,21 +15,21 @@ pub(crate) fn counted_lines(text: &str) -> Result<Vec<&str>, String> {
     let mut lines = text.lines();
     match lines.next() {
         Some("0") => {}
-        other => return Err(format!("version is {other:?}, not 0")),
+        other => return Err(format!("unsupported version {other:?}, expected 0")),
     }
     let count: usize = lines
         .next()
         .and_then(|count| count.parse().ok())
-        .ok_or_else(|| "no number of entries".to_owned())?;
+        .ok_or_else(|| "missing or invalid entry count".to_owned())?;
     let entries: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
     if entries.len() == count {
         Ok(entries)
     } else {
-        Err(format!("{} entries, but {count} are announced", entries.len()))
+        Err(format!("found {} entries, expected {count}", entries.len()))
     }
 }
 
-/// Offsets of partitions, as the per-directory checkpoints hold them.
+/// Offsets by partition, as stored in a log directory's checkpoint files.
 pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 pub(crate) fn parse_offsets(text: &str) -> Result<Offsets, String> {
@@ -55,15 +55,15 @@ pub(crate) fn render_offsets(offsets: &Offsets) -> String {
     text
 }
 
-/// Parses `partition.metadata`, which has the topic id of a directory.
+/// Parses `partition.metadata`, which contains the topic id of a partition directory.
 pub(crate) fn parse_topic_id(text: &str) -> Result<TopicId, String> {
     let mut lines = text.lines();
     match lines.next() {
         Some("version: 0") => {}
-        other => return Err(format!("version line is {other:?}")),
+        other => return Err(format!("unsupported version line {other:?}")),
     }
     let id = lines.next().and_then(|line| line.strip_prefix("topic_id: "));
-    let id = id.ok_or_else(|| "no topic_id".to_owned())?;
+    let id = id.ok_or_else(|| "missing topic_id".to_owned())?;
     id.parse().map(TopicId).map_err(|_| format!("malformed topic_id {id:?}"))
 }
 
@@ -71,10 +71,10 @@ pub(crate) fn render_topic_id(id: TopicId) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
 
-/// `.kafka_cleanshutdown`.
+/// The contents of the clean-shutdown marker, `.kafka_cleanshutdown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// Epoch that the broker was registered with.
+    /// The epoch that the broker was registered with.
     pub broker_epoch: Option<BrokerEpoch>,
 }
 
@@ -84,7 +84,7 @@ impl CleanShutdown {
         format!("{{\"version\":0,\"brokerEpoch\":{epoch}}}")
     }
 
-    // Older versions leave the file empty; it is enough that it exists.
+    // Older versions leave the file empty; its existence is enough.
     pub(crate) fn parse(text: &str) -> Self {
         let number = text.split_once("\"brokerEpoch\"").and_then(|(_, rest)| {
             let rest = rest.trim_start().strip_prefix(':')?.trim_start();
@@ -98,11 +98,11 @@ impl CleanShutdown {
 /// `meta.properties`: the cluster and node that a log directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Number of the node.
+    /// The node id.
     pub node_id: NodeId,
-    /// Identity of this directory; absent before Kafka 3.7.
+    /// The directory id; absent before Kafka 3.7.
     pub directory_id: Option<DirectoryId>,
     /// Other properties, kept unchanged; `version=0` if a broker wrote them in ZooKeeper mode.
     pub other: BTreeMap<String, String>,
@@ -127,18 +127,19 @@ impl MetaProperties {
             FROM_ZOOKEEPER => (true, "broker.id"),
             newer => {
                 return Err(format!(
-                    "its version is {newer}, and this release reads up to 1: a newer one wrote it"
+                    "unsupported version {newer}: a newer release wrote the file, and this release reads up to \
+                     version 1"
                 ));
             }
         };
         // The first releases of Kafka had no cluster id.
         let cluster_id = take("cluster.id").or_else(|| of_zookeeper.then(String::new));
-        let cluster_id = cluster_id.ok_or("no cluster.id")?;
-        let node_id = take(id_key).ok_or_else(|| format!("no {id_key}"))?;
+        let cluster_id = cluster_id.ok_or("missing cluster.id")?;
+        let node_id = take(id_key).ok_or_else(|| format!("missing {id_key}"))?;
         let node_id = node_id.parse().ok().and_then(NodeId::from_wire);
-        let node_id = node_id.ok_or_else(|| format!("bad {id_key}"))?;
+        let node_id = node_id.ok_or_else(|| format!("invalid {id_key}"))?;
         let directory_id = take("directory.id").map(|id| id.parse::<Uuid>()).transpose();
-        let directory_id = directory_id.map_err(|_| "bad directory.id")?.map(DirectoryId);
+        let directory_id = directory_id.map_err(|_| "invalid directory.id")?.map(DirectoryId);
         if of_zookeeper {
             properties.insert("version".to_owned(), version);
         }
@@ -195,7 +196,7 @@ mod tests {
             assert!(MetaProperties::parse(bad).is_err(), "{bad:?}");
         }
         let newer = MetaProperties::parse("version=2\ncluster.id=x\nnode.id=1\n").unwrap_err();
-        assert!(newer.contains("version is 2") && newer.contains("newer"), "{newer}");
+        assert!(newer.contains("unsupported version 2") && newer.contains("newer"), "{newer}");
         let id = TopicId("8ZzOTAnSTcyI8vnUR8wpbg".parse().unwrap());
         assert_eq!(parse_topic_id(&render_topic_id(id)), Ok(id));
         assert!(parse_topic_id("version: 1\ntopic_id: x").is_err());

@@ -21,11 +21,11 @@ pub enum Validation {
 pub struct LogConfig {
     /// `segment.bytes`: maximum size of a segment file; at most `i32::MAX`.
     pub segment_bytes: u64,
-    /// `segment.ms`: age at which a segment is closed even if it is not full.
+    /// `segment.ms`: age at which a segment is rolled even if it is not full.
     pub segment_age_max: Duration,
-    /// `segment.jitter.ms`, drawn by the caller: subtracted from `segment_age_max`.
+    /// `segment.jitter.ms`: a random amount, chosen by the caller, that is subtracted from `segment_age_max`.
     pub segment_jitter: Duration,
-    /// `segment.index.bytes`: a segment is closed when one of its indexes reaches this size.
+    /// `segment.index.bytes`: a segment is rolled when one of its indexes reaches this size.
     pub index_bytes: u32,
     /// `index.interval.bytes`: bytes of batches between two index entries.
     pub index_interval_bytes: u32,
@@ -37,11 +37,11 @@ pub struct LogConfig {
     pub retention_bytes: Option<u64>,
     /// Whether `cleanup.policy` includes `delete`; otherwise retention deletes nothing.
     pub delete: bool,
-    /// Whether `cleanup.policy` includes `compact`; then every record needs a key.
+    /// Whether `cleanup.policy` includes `compact`, in which case every record must have a key.
     pub compact: bool,
     /// `min.cleanable.dirty.ratio`: a log is compacted when its dirty ratio exceeds this.
     pub cleanable_ratio_min: f64,
-    /// `min.compaction.lag.ms`: how long a record stays uncompacted at least.
+    /// `min.compaction.lag.ms`: the minimum time that a record stays uncompacted.
     pub compaction_lag_min: Duration,
     /// `max.compaction.lag.ms`: age at which records are compacted even if the dirty ratio is low;
     /// `None` for no limit.
@@ -97,7 +97,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Rules for the records of clients.
+    /// The validation rules for records produced by clients.
     pub fn check_rules(&self) -> CheckRules {
         CheckRules {
             timestamp_type: self.timestamp_type,

@@ -26,38 +26,38 @@ pub use sizes::{LogSize, LogSizes};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// Another process has locked it.
+    /// Another process holds the directory lock.
     #[error("{} is locked by another process", .0.display())]
     Locked(PathBuf),
-    /// A file in it is malformed.
+    /// A file in the directory is malformed.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
     /// The disk failed.
-    #[error("{} cannot be used", path.display())]
+    #[error("failed to access {}", path.display())]
     Disk {
         /// The file or directory.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// One of the per-directory checkpoints.
+/// A checkpoint file of a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checkpoint {
     /// Offsets up to which the partitions are known to be on disk.
     RecoveryPoints,
-    /// First readable offset of each partition.
+    /// The log start offset of each partition.
     LogStarts,
     /// High watermarks; only a hint, so no log is truncated to them.
     HighWatermarks,
-    /// Offsets up to which the partitions are compacted; kept for Kafka.
+    /// Offsets up to which the partitions are compacted; maintained for compatibility with Kafka.
     CleanerOffsets,
 }
 
@@ -75,13 +75,13 @@ impl Checkpoint {
 /// A partition's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDir {
-    /// Its path.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Its kind.
+    /// The directory's kind.
     pub kind: PartitionDirKind,
 }
 
-/// Kind of a directory in a log directory.
+/// The kind of a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDirKind {
     /// A partition.
@@ -107,8 +107,8 @@ pub struct LogDirectory<S: Storage> {
 }
 
 impl<S: Storage> LogDirectory<S> {
-    /// Locks the directory, creating it if necessary, and reads `meta.properties`. Records that a
-    /// crash left only in its [`Journal`] are written to their segments.
+    /// Locks the directory, creating it if necessary, and reads `meta.properties`. After a crash, records that exist
+    /// only in the [`Journal`] are replayed into their segments.
     ///
     /// # Errors
     /// Another process holds the lock, `meta.properties` or the journal is malformed, or the disk failed.
@@ -117,8 +117,8 @@ impl<S: Storage> LogDirectory<S> {
         let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk(path, e))?;
         let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk(path, e))?;
         let _lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
-        // A killed process may have renamed a checkpoint or a partition without a sync. A power cut must not undo what
-        // this one builds on.
+        // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
+        // power failure cannot undo state that this process relies on.
         sync_names(&*storage, path).map_err(|e| disk(path, e))?;
         let (path, guard, reserve) = (path.to_path_buf(), Arc::default(), Arc::new(reserve));
         let mut directory =
@@ -144,7 +144,7 @@ impl<S: Storage> LogDirectory<S> {
     fn replay_journal(&self) -> Result<Option<Replayed>, DirectoryError> {
         let Self { storage, path, guard, reserve, .. } = self;
         let points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
-            // The caller reads it again to open the partitions.
+            // The caller sees this error when it reads the checkpoint again to open the partitions.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             points => points?,
         };
@@ -160,42 +160,42 @@ impl<S: Storage> LogDirectory<S> {
             .try_for_each(|path| self.storage.remove_dir_all(&path).map_err(|e| disk(&path, e)))
     }
 
-    /// The directory id: `None` without `meta.properties`, zero if that has no id.
+    /// The directory id: `None` without `meta.properties`, zero if the file has no id.
     fn id(&self) -> Option<Uuid> {
         let meta = self.meta.as_ref()?;
         Some(meta.directory_id.map_or(Uuid::ZERO, |id| id.0))
     }
 
-    /// Result of replaying the journal at the start; `None` if there was no journal.
+    /// The result of replaying the journal at startup; `None` if there was no journal.
     pub fn folded(&self) -> Option<Folded> {
         self.replayed.as_ref().map(|replayed| replayed.folded)
     }
 
-    /// Files with batches of the journal that were not replayed, because they did not continue the
-    /// intact batches of their segments.
+    /// Files with journal batches that were not replayed, because they were not contiguous with their segments' intact
+    /// batches.
     pub fn quarantined(&self) -> &[PathBuf] {
         self.replayed.as_ref().map_or(&[], |replayed| &replayed.quarantined)
     }
 
-    /// The directory's reserved space. It takes none before [`Reserve::establish`]; then checkpoints
-    /// and the other files of the directory itself use it when the disk is full.
+    /// The directory's reserved disk space. Nothing is allocated until [`Reserve::establish`]; after that, checkpoints
+    /// and the directory's other top-level files can use it when the disk is full.
     pub fn reserve(&self) -> &Arc<Reserve<S>> {
         &self.reserve
     }
 
-    /// Creates the journal of this directory, with a size of `bytes`; there must be only one. It
-    /// creates no file before its first use, and must be closed after the partitions.
+    /// Creates this directory's journal with a size of `bytes`; there must be only one. The journal creates no file
+    /// until it is first used, and must be closed after the partitions.
     pub fn journal(&self, bytes: usize) -> Journal<S> {
         let (storage, guard) = (Arc::clone(&self.storage), Arc::clone(&self.guard));
         Journal::new(storage, &self.path, self.id().unwrap_or_default(), guard, bytes)
     }
 
-    /// Its path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The storage it is on.
+    /// The storage that the directory is on.
     pub fn storage(&self) -> &Arc<S> {
         &self.storage
     }
@@ -215,7 +215,7 @@ impl<S: Storage> LogDirectory<S> {
         Ok(())
     }
 
-    /// Whether it is empty except for the lock file.
+    /// Whether the directory is empty apart from the lock file and `lost+found`.
     ///
     /// # Errors
     /// The disk failed.
@@ -224,8 +224,8 @@ impl<S: Storage> LogDirectory<S> {
         Ok(entries.iter().all(|entry| entry.name == LOCK_FILE || entry.name == "lost+found"))
     }
 
-    /// Removes the clean-shutdown file and returns its content. From then on the directory counts
-    /// as not cleanly shut down.
+    /// Removes the clean-shutdown marker and returns its contents. From then on the directory is considered not cleanly
+    /// shut down.
     ///
     /// # Errors
     /// The disk failed.
@@ -240,8 +240,8 @@ impl<S: Storage> LogDirectory<S> {
         Ok(Some(CleanShutdown::parse(&text)))
     }
 
-    /// Writes the clean-shutdown file. All logs in the directory must have been closed without an
-    /// error, and the checkpoints written (KAFKA-13773).
+    /// Writes the clean-shutdown marker. All logs in the directory must have been closed without an error, and the
+    /// checkpoints written (KAFKA-13773).
     ///
     /// # Errors
     /// The disk failed.
@@ -249,10 +249,10 @@ impl<S: Storage> LogDirectory<S> {
         self.replace(CLEAN_SHUTDOWN_FILE, &mark.render())
     }
 
-    /// Reads a checkpoint; empty if there is none.
+    /// Reads a checkpoint; the result is empty if the file does not exist.
     ///
     /// # Errors
-    /// It is malformed, or the disk failed.
+    /// The file is malformed, or the disk failed.
     pub fn read_checkpoint(&self, which: Checkpoint) -> Result<Offsets, DirectoryError> {
         match self.read_text(which.file())? {
             None => Ok(Offsets::new()),
@@ -286,7 +286,7 @@ impl<S: Storage> LogDirectory<S> {
         }
     }
 
-    /// The directories of partitions, sorted by name. Other directories are ignored.
+    /// Lists the partition directories, sorted by name. Other directories are ignored.
     ///
     /// # Errors
     /// The disk failed.
@@ -294,8 +294,8 @@ impl<S: Storage> LogDirectory<S> {
         self.scan().map(|(partitions, _)| partitions)
     }
 
-    /// As [`LogDirectory::partitions`]. The second list has the partitions whose name is taken by
-    /// something else, such as a symbolic link to a disk that is not mounted.
+    /// Like [`LogDirectory::partitions`], but also returns the partitions whose path is not a directory, such as a
+    /// symbolic link to an unmounted disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -320,9 +320,8 @@ impl<S: Storage> LogDirectory<S> {
         self.path.join(partition.to_string())
     }
 
-    /// Marks a partition's directory as stray by renaming it, because it is not in the metadata. It
-    /// is not deleted: the metadata may be incomplete. Returns the new path, which contains
-    /// `unique` as in Kafka.
+    /// Renames the directory of a partition that is not in the metadata to mark it as stray. The directory is not
+    /// deleted, because the metadata may be incomplete. Returns the new path, which contains `unique`, as in Kafka.
     ///
     /// # Errors
     /// The disk failed.
@@ -337,9 +336,9 @@ impl<S: Storage> LogDirectory<S> {
         Ok(to)
     }
 
-    /// Marks a partition's directory as deleted by renaming it, as
+    /// Renames a partition's directory to mark it for deletion, as
     /// [`PartitionLog::delete`](crate::PartitionLog::delete) does for an open log. After a
-    /// [`Shortage`](crate::storage::Shortage) it can be repeated with the same `unique`.
+    /// [`Shortage`](crate::storage::Shortage), the call can be retried with the same `unique`.
     ///
     /// # Errors
     /// The disk failed.
@@ -356,7 +355,7 @@ impl<S: Storage> LogDirectory<S> {
 
     fn rename_partition(&self, from: &Path, to: &Path) -> Result<(), DirectoryError> {
         let rename = || match self.storage.rename(from, to) {
-            // An earlier attempt has got this far.
+            // An earlier attempt may already have renamed the directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.storage.list(to).map(drop)
             }
@@ -388,7 +387,7 @@ impl<S: Storage> LogDirectory<S> {
 
 fn kind_of(name: &str) -> Option<PartitionDirKind> {
     if let Some(rest) = name.strip_suffix(DELETE_DIR_SUFFIX) {
-        // Such a directory is removed, so only "topic-0.unique" counts, as in Kafka.
+        // These directories get deleted, so only names of the form "topic-0.unique" qualify, as in Kafka.
         let (partition, _) = rest.rsplit_once('.')?;
         return TopicPartition::parse(partition).map(|_| PartitionDirKind::Deleted);
     }

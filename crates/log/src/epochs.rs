@@ -1,31 +1,31 @@
-//! The first offset of each leader epoch (KIP-101), and the file with them.
+//! The leader epoch cache: the start offset of each leader epoch (KIP-101), and its checkpoint file.
 
 use std::fmt::Write as _;
 
 use ottla_types::{LeaderEpoch, Offset};
 
-/// End of an epoch.
+/// A leader epoch and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// Largest epoch in the log that is not above the requested one.
     pub epoch: LeaderEpoch,
-    /// Offset after its last record.
+    /// The offset after the epoch's last record.
     pub end_offset: Offset,
 }
 
-/// First offsets of all epochs in a log, in ascending order.
+/// The start offsets of all epochs in a log, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaderEpochs {
     entries: Vec<(LeaderEpoch, Offset)>,
     changed: Changed,
 }
 
-/// Difference between the file and the entries.
+/// How the checkpoint file differs from the entries in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Changed {
     #[default]
     No,
-    /// It lacks some entries, all of which begin at this offset or later.
+    /// The file lacks some entries, all of which begin at or after this offset.
     From(Offset),
     Yes,
 }
@@ -56,9 +56,8 @@ impl LeaderEpochs {
         text
     }
 
-    /// Notes that the record at `start` is of `epoch`. As in Kafka, entries that contradict this
-    /// are removed, also those of newer epochs. Does nothing if the latest entry has this epoch and
-    /// begins no later.
+    /// Assigns `epoch` to the records from `start` on. As in Kafka, conflicting entries are removed, including those of
+    /// newer epochs. Does nothing if the latest entry has this epoch and starts no later.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.entries.last().is_some_and(|latest| latest.0 == epoch && latest.1 <= start) {
             return;
@@ -73,11 +72,11 @@ impl LeaderEpochs {
         }
         assert!(
             self.entries.windows(2).all(|pair| matches!(pair, [a, b] if a.0 < b.0 && a.1 < b.1)),
-            "epochs and their offsets ascend"
+            "epochs and start offsets are strictly increasing"
         );
     }
 
-    /// The newest epoch.
+    /// The latest epoch.
     pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.0)
     }
@@ -88,7 +87,7 @@ impl LeaderEpochs {
         self.entries.get(after.checked_sub(1)?).map(|entry| entry.0)
     }
 
-    /// End of the largest epoch up to `wanted`, as in the response to OffsetForLeaderEpoch.
+    /// The end offset of the largest epoch that is at most `requested`, as in an OffsetForLeaderEpoch response.
     pub(crate) fn end_of(&self, wanted: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if self.latest()? == wanted {
             return Some(EpochEnd { epoch: wanted, end_offset: log_end });
@@ -96,7 +95,7 @@ impl LeaderEpochs {
         let higher = self.entries.partition_point(|entry| entry.0 <= wanted);
         let end_offset = self.entries.get(higher)?.1;
         let floor = higher.checked_sub(1).and_then(|at| self.entries.get(at));
-        // As in Kafka, a requested epoch that is older than all entries is returned itself.
+        // As in Kafka, if the requested epoch is older than all entries, the result carries the requested epoch.
         Some(EpochEnd { epoch: floor.map_or(wanted, |entry| entry.0), end_offset })
     }
 
@@ -115,7 +114,7 @@ impl LeaderEpochs {
         self.entries.truncate(keep);
     }
 
-    /// Removes epochs that end before `start`; the epoch at `start` begins there then.
+    /// Removes epochs that end before `start`, and moves the start of the epoch that contains `start` up to it.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         let Some(at) = after.checked_sub(1) else { return };
@@ -144,8 +143,8 @@ impl LeaderEpochs {
         self.changed != Changed::No
     }
 
-    /// Whether the file is wrong for records before `end`. An epoch without records need not be in
-    /// the file: after a restart the leader has a later epoch anyway.
+    /// Whether the file is out of date for records before `end`. An epoch without records need not be in the file:
+    /// after a restart the leader has a later epoch anyway.
     pub(crate) fn is_changed_before(&self, end: Offset) -> bool {
         match self.changed {
             Changed::No => false,
@@ -202,13 +201,13 @@ mod tests {
         assert_eq!(log.render(), "0\n2\n1 0\n4 10\n");
         assert_eq!(log.epoch_at(Offset(9)), Some(LeaderEpoch(1)));
         assert_eq!(log.epoch_at(Offset(10)), Some(LeaderEpoch(4)));
-        // A record of an older epoch than the latest entry, as in Kafka's
+        // A record with an older epoch than the latest entry, as in Kafka's
         // `shouldEnforceMonotonicallyIncreasingEpochs`.
         let mut log = epochs(&[(1, 5), (2, 6)]);
         log.set_changed(false);
         log.assign(LeaderEpoch(1), Offset(7));
         assert_eq!(log.render(), "0\n1\n1 7\n");
-        assert!(log.is_changed_before(Offset(0)), "the file has epochs that are gone");
+        assert!(log.is_changed_before(Offset(0)), "the file contains removed epochs");
         log.assign(LeaderEpoch(1), Offset(4));
         assert_eq!(log.render(), "0\n1\n1 4\n");
     }
@@ -232,7 +231,7 @@ mod tests {
         assert!(log.is_changed() && !log.is_changed_before(Offset(20)));
         assert!(log.is_changed_before(Offset(21)));
         log.truncate_from_end(Offset(10));
-        assert!(log.is_changed_before(Offset(0)), "the file has an epoch that is gone");
+        assert!(log.is_changed_before(Offset(0)), "the file contains a removed epoch");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Error types, one for each kind of operation; `blame` says whose fault an error is.
+//! Error types, one for each kind of operation; `blame` classifies an error by its cause.
 //!
-//! The errors of appends, reads and changes are exhaustive on purpose: a broker has a code for each variant, and a new
-//! one does not compile until it has been given one.
+//! The append, read and log errors are deliberately exhaustive: the broker maps each variant to an error code, so a new
+//! variant does not compile until it has one.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,41 +13,43 @@ use ottla_types::{Blame, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     /// The batch is invalid; the log is unchanged.
-    #[error("batch refused: {0}")]
+    #[error("batch rejected: {0}")]
     Batch(#[from] BatchError),
     /// Some records of the batch are invalid; the log is unchanged.
-    #[error("records refused: {0}")]
+    #[error("records rejected: {0}")]
     Records(RecordsRefused),
-    /// A leader's append did not have exactly one batch; more than two are reported as two.
-    #[error("exactly one batch is appended at a time, got {0}")]
+    /// A leader append did not contain exactly one batch; more than two are reported as two.
+    #[error("expected exactly one batch per append, got {0}")]
     BatchCount(usize),
     /// The batch is larger than `max.message.bytes`.
     #[error("batch of {size} bytes is larger than {max}")]
     TooLarge {
-        /// Bytes of the batch.
+        /// The batch size in bytes.
         size: usize,
         /// Largest size allowed.
         max: usize,
     },
-    /// The batch is larger than a whole segment.
+    /// The batch is larger than the segment size.
     #[error("batch of {size} bytes does not fit into a segment of {max}")]
     LargerThanSegment {
-        /// Bytes of the batch.
+        /// The batch size in bytes.
         size: usize,
         /// `segment.bytes`.
         max: u64,
     },
     /// The records could not be compressed with the topic's compression type.
-    #[error("records could not be compressed: {0}")]
+    #[error("failed to recompress records: {0}")]
     Recompress(#[source] ottla_record::BuildError),
-    /// The batch is transactional, but the producer has no transaction here.
-    #[error("producer {0} has no transaction in this partition")]
+    /// The batch is transactional, but the producer has no ongoing transaction on this partition.
+    #[error("producer {0} has no ongoing transaction on this partition")]
     NoTransaction(ProducerId),
     /// The batch is not transactional, but the producer has an open transaction.
-    #[error("producer {0} has an open transaction and sent a batch outside of it")]
+    #[error("producer {0} sent a non-transactional batch during an ongoing transaction")]
     OutsideTransaction(ProducerId),
-    /// A producer with the same id and a newer epoch has written already.
-    #[error("producer {producer_id} has epoch {current}, got {epoch}")]
+    /// A producer with the same id and a newer epoch has already written to the log.
+    #[error(
+        "producer {producer_id} is fenced: epoch {epoch} is older than the current epoch {current}"
+    )]
     ProducerFenced {
         /// The producer.
         producer_id: ProducerId,
@@ -57,7 +59,10 @@ pub enum AppendError {
         current: ProducerEpoch,
     },
     /// A newer transaction coordinator has ended a transaction of this producer.
-    #[error("producer {producer_id} was seen with coordinator epoch {current}, got {epoch}")]
+    #[error(
+        "transaction coordinator of producer {producer_id} is fenced: epoch {epoch} is older than the current \
+         epoch {current}"
+    )]
     CoordinatorFenced {
         /// The producer.
         producer_id: ProducerId,
@@ -66,8 +71,8 @@ pub enum AppendError {
         /// Newest epoch seen.
         current: i32,
     },
-    /// The batch does not continue the producer's sequence.
-    #[error("producer {producer_id} sent sequence {first} after {last:?}")]
+    /// The batch's sequence number does not follow the producer's last one.
+    #[error("out of order sequence number for producer {producer_id}: got {first} after {last:?}")]
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
@@ -76,30 +81,31 @@ pub enum AppendError {
         /// Last sequence number; `None` if a new epoch must begin at 0.
         last: Option<Sequence>,
     },
-    /// The batches do not continue the log. On a follower this happens if records were deleted up
-    /// to the middle of a batch: either its log is empty and begins there, or the leader's log
-    /// does. The follower needs no earlier records, and can restart its log at `first` with
-    /// [`truncate_fully`](crate::PartitionLog::truncate_fully).
-    #[error("first offset {first} is before the end of the log, {end}")]
+    /// The batches start below the log end offset. On a follower this happens if records were deleted up to the middle
+    /// of a batch: either its log is empty and starts there, or the leader's log does. The follower needs no earlier
+    /// records, and can restart its log at `first` with [`truncate_fully`](crate::PartitionLog::truncate_fully).
+    #[error("first offset {first} is below the log end offset {end}")]
     UnexpectedOffset {
         /// First offset of the batches.
         first: Offset,
-        /// Next offset of the log.
+        /// The log end offset.
         end: Offset,
     },
-    /// The disk is full, or there is another [`Shortage`](crate::Shortage), which `source` names. The
-    /// log is unchanged, and later appends may succeed.
+    /// The disk is full, or there is another [`Shortage`](crate::Shortage), identified by `source`. The log is
+    /// unchanged, and later appends may succeed.
     #[error("out of disk space or file descriptors for the append at offset {at}")]
     NoSpace {
         /// Offset of the first record of the append.
         at: Offset,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The log does not end at the offset recorded by the clean shutdown, so its files were
-    /// modified. The log refuses all later appends.
-    #[error("the last batch ends at offset {found}, the clean stop said {end}")]
+    /// The log does not end at the offset recorded by the clean shutdown, so its files were modified. The log rejects
+    /// all later appends.
+    #[error(
+        "the last batch ends at offset {found}, but the clean shutdown recorded log end offset {end}"
+    )]
     WrongEnd {
         /// Offset recorded by the clean shutdown.
         end: Offset,
@@ -108,21 +114,21 @@ pub enum AppendError {
     },
     /// An earlier failure left the end of the log in an unknown state; reopen the log to recover
     /// it.
-    #[error("log failed earlier")]
+    #[error("the log is unusable after an earlier failure")]
     Failed,
-    /// The disk failed and its content is unknown, so the log refuses all later appends.
+    /// The disk failed and its content is unknown, so the log rejects all later appends.
     #[error("append at offset {at} failed")]
     Disk {
         /// Offset of the first record of the append.
         at: Offset,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
 impl AppendError {
-    /// Whose fault it is.
+    /// Who is at fault.
     pub fn blame(&self) -> Blame {
         match self {
             Self::Batch(_)
@@ -146,21 +152,21 @@ impl AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is not in the log.
-    #[error("offset is outside {start} to {end}")]
+    #[error("offset is out of range ({start} to {end})")]
     OutOfRange {
-        /// First offset that may be read.
+        /// The log start offset.
         start: Offset,
-        /// Offset after the last record.
+        /// The log end offset.
         end: Offset,
     },
-    /// A batch on disk is damaged.
-    #[error("segment {segment} is damaged at byte {position}: {source}")]
+    /// A batch on disk is corrupt.
+    #[error("segment {segment} is corrupt at byte {position}: {source}")]
     Corrupt {
-        /// First offset of the segment.
+        /// The segment's base offset.
         segment: Offset,
-        /// Position in its file.
+        /// The byte position in the segment file.
         position: u64,
-        /// What is wrong there.
+        /// The error found at that position.
         #[source]
         source: BatchError,
     },
@@ -170,7 +176,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// The system's error, so that a [`Shortage`](crate::Shortage) stays visible.
+    /// Converts to an I/O error, keeping the original one so that a [`Shortage`](crate::Shortage) stays detectable.
     pub(crate) fn into_io(self) -> io::Error {
         match self {
             Self::Disk(source) => source,
@@ -178,7 +184,7 @@ impl ReadError {
         }
     }
 
-    /// Whose fault it is.
+    /// Who is at fault.
     pub fn blame(&self) -> Blame {
         match self {
             Self::OutOfRange { .. } => Blame::Client,
@@ -192,11 +198,11 @@ impl ReadError {
 #[non_exhaustive]
 pub enum OpenError {
     /// The disk failed.
-    #[error("{} cannot be used", path.display())]
+    #[error("failed to access {}", path.display())]
     Disk {
         /// The file or directory.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -208,38 +214,38 @@ pub enum OpenError {
         /// Current id of the topic.
         expected: TopicId,
     },
-    /// A log was to be created where the files of another one are. Nothing was changed.
-    #[error("{} is in the way of the log", path.display())]
+    /// The directory for a new log already contains another log's files. Nothing was changed.
+    #[error("cannot create the log: {} already exists", path.display())]
     Exists {
-        /// One of these files.
+        /// One of the existing files.
         path: PathBuf,
     },
-    /// A file does not have Kafka's format.
+    /// A file is not in Kafka's format.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// Records that were on disk are damaged. No file was changed; the partition stays offline
-    /// until it is restored or the operator accepts the loss.
-    #[error("segment {segment} is damaged at byte {position} ({detail}): {source}")]
+    /// Records that had been flushed are corrupt. No file was changed; the partition stays offline until it is restored
+    /// or the operator accepts the loss.
+    #[error("segment {segment} is corrupt at byte {position} ({detail}): {source}")]
     Corrupt {
-        /// First offset of the segment.
+        /// The segment's base offset.
         segment: Offset,
-        /// Position in its file.
+        /// The byte position in the segment file.
         position: u64,
-        /// Why it is not an incomplete last write.
+        /// Why this cannot be a torn write at the end of the log.
         detail: CorruptDetail,
-        /// What is wrong there.
+        /// The error found at that position.
         #[source]
         source: BatchError,
     },
 }
 
 impl OpenError {
-    /// The system's error, so that a [`Shortage`](crate::Shortage) stays visible.
+    /// Converts to an I/O error, keeping the original one so that a [`Shortage`](crate::Shortage) stays detectable.
     pub(crate) fn into_io(self) -> io::Error {
         match self {
             Self::Disk { source, .. } => source,
@@ -247,7 +253,7 @@ impl OpenError {
         }
     }
 
-    /// Whose fault it is.
+    /// Who is at fault.
     pub fn blame(&self) -> Blame {
         match self {
             Self::WrongTopic { .. } | Self::Exists { .. } | Self::Malformed { .. } => {
@@ -258,14 +264,14 @@ impl OpenError {
     }
 }
 
-/// Why damage is not an incomplete last write.
+/// Why corruption cannot be a torn write at the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CorruptDetail {
-    /// It is before the recovery point, so the bytes had been synced.
+    /// The corruption is before the recovery point, so the bytes had been synced.
     BeforeRecoveryPoint,
     /// Intact batches follow in the same file.
     BatchesFollow,
-    /// It is not in the last segment.
+    /// The corruption is not in the last segment.
     SegmentsFollow,
 }
 
@@ -273,21 +279,21 @@ impl std::fmt::Display for CorruptDetail {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::BeforeRecoveryPoint => "before the recovery point",
-            Self::BatchesFollow => "whole batches follow",
+            Self::BatchesFollow => "intact batches follow",
             Self::SegmentsFollow => "segments follow",
         })
     }
 }
 
-/// Why a change of the log other than an append failed.
+/// Why a log modification other than an append failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// An earlier failure left the end of the log in an unknown state; reopen the log to recover
     /// it.
-    #[error("log failed earlier")]
+    #[error("the log is unusable after an earlier failure")]
     Failed,
     /// The offset is outside of the allowed range.
-    #[error("offset {offset} is outside {start} to {limit}")]
+    #[error("offset {offset} is out of range ({start} to {limit})")]
     OutOfRange {
         /// The offset.
         offset: Offset,
@@ -299,14 +305,14 @@ pub enum LogError {
     /// The log could not be read.
     #[error(transparent)]
     Read(ReadError),
-    /// The disk failed, or there is a [`Shortage`](crate::Shortage).
-    /// [`is_failed`](crate::PartitionLog::is_failed) says whether the log rejects all later changes.
+    /// The disk failed, or there is a [`Shortage`](crate::Shortage). [`is_failed`](crate::PartitionLog::is_failed)
+    /// reports whether the log rejects all later changes.
     #[error("disk failed")]
     Disk(#[from] io::Error),
 }
 
 impl LogError {
-    /// Whose fault it is.
+    /// Who is at fault.
     pub fn blame(&self) -> Blame {
         match self {
             Self::OutOfRange { .. } => Blame::Client,

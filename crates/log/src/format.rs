@@ -7,47 +7,47 @@
 pub const OFFSET_ENTRY_LEN: usize = 8;
 /// One entry of a time index: timestamp `int64`, relative offset `int32`.
 pub const TIME_ENTRY_LEN: usize = 12;
-/// One entry of an index of aborted transactions: version `int16`, then producer id, first offset,
-/// last offset and last stable offset, `int64` each.
+/// One entry of a transaction index: version `int16`, then producer id, first offset, last offset and last stable
+/// offset, `int64` each.
 pub const TXN_ENTRY_LEN: usize = 2 + 4 * 8;
 
 /// Version of a producer snapshot, `int16`.
 pub const SNAPSHOT_VERSION: i16 = 1;
 /// Position of the CRC-32C of everything after it, `uint32`.
 pub const SNAPSHOT_CRC_AT: usize = size_of::<i16>();
-/// Position of the number of entries, `int32`, which the entries follow.
+/// Position of the entry count, `int32`. The entries follow it.
 pub const SNAPSHOT_ENTRIES_AT: usize = SNAPSHOT_CRC_AT + size_of::<u32>();
 /// One entry: producer id 8, epoch 2, last sequence 4, last offset 8, offset delta 4, timestamp
 /// 8, coordinator epoch 4, first offset of the open transaction 8.
 pub const SNAPSHOT_ENTRY_LEN: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
-/// Suffix of a file with batches.
+/// Suffix of a log segment file.
 pub const LOG_SUFFIX: &str = ".log";
 /// Suffix of an offset index.
 pub const INDEX_SUFFIX: &str = ".index";
 /// Suffix of a time index.
 pub const TIME_INDEX_SUFFIX: &str = ".timeindex";
-/// Suffix of an index of aborted transactions.
+/// Suffix of a transaction index, which lists aborted transactions.
 pub const TXN_INDEX_SUFFIX: &str = ".txnindex";
-/// Suffix of a snapshot of the producers' state.
+/// Suffix of a producer state snapshot.
 pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
 /// Suffix of a file to be removed after `file.delete.delay.ms`.
 pub const DELETED_SUFFIX: &str = ".deleted";
-/// Suffix of a file that compaction has not completed.
+/// Suffix of a file that compaction is still writing.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
-/// Suffix of an offset index that compaction has not completed.
+/// Suffix of an offset index that compaction is still writing.
 pub const INDEX_CLEANED_SUFFIX: &str = ".index.cleaned";
-/// Suffix of a time index that compaction has not completed.
+/// Suffix of a time index that compaction is still writing.
 pub const TIME_INDEX_CLEANED_SUFFIX: &str = ".timeindex.cleaned";
-/// Suffix of an index of aborted transactions that compaction has not completed.
+/// Suffix of a transaction index that compaction is still writing.
 pub const TXN_INDEX_CLEANED_SUFFIX: &str = ".txnindex.cleaned";
-/// Suffix of a file that compaction has completed but not put in place.
+/// Suffix of a file that compaction has completed but not yet swapped in.
 pub const SWAP_SUFFIX: &str = ".swap";
-/// Suffixes of the indexes that compaction has completed but not put in place.
+/// Suffixes of the indexes that compaction has completed but not yet swapped in.
 pub const INDEX_SWAP_SUFFIXES: [&str; 3] = [".index.swap", ".timeindex.swap", ".txnindex.swap"];
-/// Suffix of a file with bytes that recovery cut off; not in Kafka, which ignores it.
+/// Suffix of a file with the bytes that recovery truncated; specific to Ottla, and ignored by Kafka.
 pub const QUARANTINE_SUFFIX: &str = ".quarantine";
-/// Suffix of the empty file that names a segment's incarnation in the journal; Kafka ignores it.
+/// Suffix of the empty marker file that identifies a segment's incarnation in the journal; Kafka ignores it.
 pub const INCARNATION_SUFFIX: &str = ".journal";
 
 /// Leader epochs with their first offsets, in each partition's directory.
@@ -60,13 +60,13 @@ pub const META_PROPERTIES_FILE: &str = "meta.properties";
 pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// Locked by the process that uses the log directory.
 pub const LOCK_FILE: &str = ".lock";
-/// Space that is released when the disk is full, in each log directory; Kafka ignores it.
+/// Reserved space that is released when the disk is full, in each log directory; Kafka ignores it.
 pub const RESERVE_FILE: &str = "ottla-reserve";
 /// The sizes of a log directory's logs at its last clean shutdown.
 pub const SIZES_FILE: &str = "ottla-log-sizes";
 /// Offsets up to which each partition is known to be on disk.
 pub const RECOVERY_POINTS_FILE: &str = "recovery-point-offset-checkpoint";
-/// First readable offset of each partition.
+/// The log start offset of each partition.
 pub const LOG_STARTS_FILE: &str = "log-start-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARKS_FILE: &str = "replication-offset-checkpoint";

@@ -1,9 +1,8 @@
 //! Sparse indexes, which map an offset or a timestamp to a position near it.
 //!
-//! Entries are hints. A reader verifies the batch at an entry's position, and falls back to the
-//! start of the segment, so a damaged index costs time but causes no errors. The index of the
-//! active segment is kept in memory, and written to its file when the segment is closed: after a
-//! crash it is rebuilt from the batches anyway.
+//! Entries are hints. A reader verifies the batch at an entry's position and falls back to the start of the segment, so
+//! a corrupt index costs time but causes no errors. The active segment's index is kept in memory and written to its
+//! file when the segment is closed: after a crash it is rebuilt from the batches anyway.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +27,7 @@ pub(crate) trait Entry: Copy + std::fmt::Debug {
     fn follows(&self, previous: &Self) -> bool;
 }
 
-/// Says that the batch with the last offset `offset` begins at `position`.
+/// An offset index entry: the batch whose last offset is `offset` begins at `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) offset: Offset,
@@ -55,7 +54,7 @@ impl Entry for OffsetEntry {
     }
 }
 
-/// Says that no record up to `offset` in this segment has a timestamp above `timestamp`.
+/// A time index entry: no record up to `offset` in this segment has a timestamp above `timestamp`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: Timestamp,
@@ -63,8 +62,7 @@ pub(crate) struct TimeEntry {
 }
 
 impl TimeEntry {
-    /// Updates the newest entry for the next batch, whose header must have the true maximum
-    /// timestamp.
+    /// Updates `newest` with the next batch, whose header must contain the actual maximum timestamp.
     pub(crate) fn grow(newest: &mut Option<Self>, header: &BatchHeader) {
         if newest.is_none_or(|newest| newest.timestamp < header.max_timestamp) {
             *newest = Some(Self { timestamp: header.max_timestamp, offset: header.last_offset() });
@@ -95,7 +93,7 @@ impl Entry for TimeEntry {
 /// Bytes of the longest entry.
 const ENTRY_LEN_MAX: usize = TXN_ENTRY_LEN;
 
-// A new segment begins before an offset is more than `i32::MAX` above the base.
+// A new segment is rolled before an offset exceeds the base offset by more than `i32::MAX`.
 fn relative(base: Offset, offset: Offset) -> i32 {
     i32::try_from(offset.since(base)).unwrap_or(i32::MAX)
 }
@@ -112,7 +110,7 @@ pub(crate) struct SparseIndex<E> {
 enum State<E> {
     /// Only the number of entries is known; the storage decides how long the file stays open.
     Disk { count: u64, opened: Weak<IndexFile> },
-    /// All entries, and how many of them the file has.
+    /// All entries, and the state of the file.
     Memory { entries: Vec<E>, file: File },
 }
 
@@ -122,14 +120,14 @@ impl<E> State<E> {
     }
 }
 
-/// Content of an index file, compared with the entries in memory.
+/// The state of an index file relative to the entries in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum File {
     /// There is no file.
     Missing,
-    /// Exactly this many entries from the start.
+    /// The file contains exactly the first n entries.
     First(usize),
-    /// Anything else; it must be rewritten.
+    /// The file contains anything else and must be rewritten.
     Stale,
 }
 
@@ -155,7 +153,7 @@ impl<E: Entry> SparseIndex<E> {
         Self { base, suffix, state: State::on_disk(len / E::LEN as u64) }
     }
 
-    /// Uses the file with another suffix, which has the same entries.
+    /// Switches to the file with another suffix, which contains the same entries.
     pub(crate) fn set_suffix(&mut self, suffix: &'static str) {
         self.suffix = suffix;
     }
@@ -212,17 +210,17 @@ impl<E: Entry> SparseIndex<E> {
     /// Adds an entry. The index must have been loaded.
     pub(crate) fn push(&mut self, entry: E) {
         let State::Memory { entries, .. } = &mut self.state else {
-            unreachable!("an index is loaded before it grows");
+            unreachable!("the index must be loaded before appending");
         };
         if entries.last().is_none_or(|last| entry.follows(last)) {
             entries.push(entry);
         }
     }
 
-    /// Removes all entries from the first one for which `keep` is false.
+    /// Removes the first entry for which `keep` is false, and all later entries.
     pub(crate) fn truncate_where(&mut self, keep: impl Fn(&E) -> bool) {
         let State::Memory { entries, file } = &mut self.state else {
-            unreachable!("an index is loaded before it shrinks");
+            unreachable!("the index must be loaded before truncating");
         };
         let kept = entries.partition_point(keep);
         // The file is rewritten, because it must become shorter.
@@ -235,12 +233,12 @@ impl<E: Entry> SparseIndex<E> {
     /// All entries. The index must have been loaded.
     pub(crate) fn entries(&self) -> &[E] {
         let State::Memory { entries, .. } = &self.state else {
-            unreachable!("an index is loaded before it is listed");
+            unreachable!("the index must be loaded before reading its entries");
         };
         entries
     }
 
-    /// The last entry for which `holds` is true; it must be true for all earlier entries.
+    /// The last entry that satisfies `predicate`, which must also be true for all earlier entries.
     pub(crate) fn last_where<S: Storage>(
         &mut self,
         storage: &S,
@@ -256,7 +254,7 @@ impl<E: Entry> SparseIndex<E> {
             return Ok(None);
         }
         let file = self.opened(storage, dir)?;
-        // A binary search without a branch on the result, which processors could not predict.
+        // A branchless binary search, because the CPU cannot predict the comparisons.
         let (mut low, mut left) = (0, count);
         while left > 1 {
             let half = left / 2;
@@ -270,7 +268,7 @@ impl<E: Entry> SparseIndex<E> {
 
     fn opened<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Arc<IndexFile>> {
         let State::Disk { opened, count } = &self.state else {
-            unreachable!("an index in memory needs no file");
+            unreachable!("an in-memory index does not open its file");
         };
         if let Some(file) = opened.upgrade() {
             return Ok(file);

@@ -1,8 +1,8 @@
-//! The permission of a job that runs without its log's lock to use the path of the log's directory.
+//! A lease that lets a job use its log's directory path without holding the log's lock.
 //!
-//! After a deletion or a move, the same path may name the directory of another log, and after a
-//! truncation the job's data may be stale. So the log revokes the lease first, which waits for the
-//! job's current step and prevents all later ones.
+//! After a deletion or a move, the same path may refer to another log's directory, and after a truncation the job's
+//! data may be stale. The log therefore revokes the lease first, which waits for the job's current operation and
+//! prevents all later ones.
 
 use ottla_sys::threads::Mutex;
 
@@ -13,18 +13,18 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Runs a step that uses the path; `None` if the lease was revoked.
+    /// Runs an operation that uses the path; returns `None` if the lease was revoked.
     pub(crate) fn hold<T>(&self, step: impl FnOnce() -> T) -> Option<T> {
         let revoked = self.revoked.lock();
         (!*revoked).then(step)
     }
 
-    /// Whether it was revoked.
+    /// Whether the lease was revoked.
     pub(crate) fn is_revoked(&self) -> bool {
         *self.revoked.lock()
     }
 
-    /// Waits for the current step, and prevents later ones.
+    /// Waits for the current operation to finish, and prevents later ones.
     pub(crate) fn revoke(&self) {
         *self.revoked.lock() = true;
     }

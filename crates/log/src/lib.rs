@@ -1,19 +1,18 @@
-//! Segmented crash-safe log of Kafka record batches, in Kafka's own files.
+//! A segmented, crash-safe log of Kafka record batches, in Kafka's on-disk format.
 //!
-//! A [`LogDirectory`] is one disk's directory of partitions. An existing partition is first an
-//! [`UnrecoveredLog`] and, once the end of its log was checked, a [`PartitionLog`];
-//! [`PartitionLog::create`] creates a new one. A leader's append is prepared without the
-//! partition's lock ([`LogConfig::prepare`]) and then takes one write. Syncs
-//! ([`PartitionLog::prepare_flush`]) and compaction ([`PartitionLog::prepare_compaction`]) are
-//! started under the lock and run without it.
+//! A [`LogDirectory`] holds the partitions on one disk. An existing partition is opened as an [`UnrecoveredLog`] and
+//! becomes a [`PartitionLog`] once the end of its log has been checked; [`PartitionLog::create`] creates a new one. A
+//! leader append is prepared without the partition lock ([`LogConfig::prepare`]) and then needs a single write. Flushes
+//! ([`PartitionLog::prepare_flush`]) and compaction ([`PartitionLog::prepare_compaction`]) are started under the lock
+//! and run without it.
 //!
-//! This crate has no threads, timers, clock or network, and does not know the replicas: the caller
-//! passes in the high watermark. It accesses the disk only through [`Storage`].
+//! This crate uses no threads, timers, clock or network, and is unaware of replicas: the caller passes in the high
+//! watermark. It accesses the disk only through [`Storage`].
 
 #![doc = include_str!("../README.md")]
 #![allow(
     clippy::indexing_slicing,
-    reason = "indexes into the log's own lists; foreign bytes are read with `get` and `Reader`"
+    reason = "only the log's internal lists are indexed; untrusted bytes are read with `get` and `Reader`"
 )]
 
 pub mod format;

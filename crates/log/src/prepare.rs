@@ -1,7 +1,6 @@
-//! The part of a leader's append that needs no lock: validation, recompression and timestamps.
+//! The part of a leader append that needs no lock: validation, recompression and timestamps.
 //!
-//! [`PartitionLog::append`](crate::PartitionLog::append) accepts only its result, a
-//! [`PreparedAppend`].
+//! [`PartitionLog::append`](crate::PartitionLog::append) accepts only its result, a [`PreparedAppend`].
 
 use bytes::Bytes;
 use ottla_record::format::HEADER_LEN;
@@ -18,14 +17,14 @@ use crate::producer::Admission;
 /// Source of the records that a leader appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A producer: all checks are made.
+    /// A producer: the batch is fully validated.
     Client,
     /// A coordinator in this broker: control batches are allowed, and sequences are not checked.
     Coordinator,
     /// A transaction coordinator that ends a transaction.
     Marker {
-        /// Whether the producer has a new epoch for each transaction, and the marker has the next
-        /// one (`transaction.version` 2).
+        /// Whether the producer's epoch is bumped with each transaction, so that the marker carries the next epoch
+        /// (`transaction.version` 2).
         bumps_epochs: bool,
     },
 }
@@ -55,7 +54,7 @@ impl PreparedAppend {
         self
     }
 
-    /// Bytes that will be written.
+    /// Number of bytes that will be written.
     pub fn size(&self) -> usize {
         self.batch.bytes().len()
     }
@@ -134,8 +133,7 @@ impl LogConfig {
         Ok(prepared)
     }
 
-    /// Validates a client's batch. If its records need new offsets, they are renumbered, and the
-    /// batch is compressed again.
+    /// Validates a client's batch. If its records need new offsets, they are renumbered and the batch is recompressed.
     fn check(
         &self,
         batch: &mut Batch,
@@ -161,8 +159,8 @@ impl LogConfig {
     }
 }
 
-// Checks only lengths and formats. The other fields are checked after the checksum, so that a field
-// damaged in transit is not reported as the producer's error.
+// Checks only lengths and formats. The other fields are checked after the checksum, so that a field corrupted in
+// transit is not reported as the producer's error.
 fn single_batch(records: Bytes) -> Result<Bytes, AppendError> {
     let whole = |bytes: &[u8]| match batch_len(bytes) {
         Ok(len) => Ok(Some(len).filter(|&len| len <= bytes.len())),

@@ -1,17 +1,15 @@
-//! Opens an existing log.
+//! Opens and recovers an existing log.
 //!
-//! After a clean shutdown, only headers after the last index entry are read. Otherwise every batch
-//! from the recovery point on is checked, and the data derived from them (indexes, epochs,
-//! producers) is rebuilt.
+//! After a clean shutdown, only the headers after the last index entry are read. Otherwise every batch from the
+//! recovery point on is checked, and the state derived from the batches (indexes, leader epochs, producer state) is
+//! rebuilt.
 //!
-//! A recovery has two halves: the first one reads and decides, and returns every change as a
-//! [`Plan`]; the second one carries it out.
+//! Recovery has two phases: the first only reads, and returns all changes as a [`Plan`]; the second applies the plan.
 //!
-//! Damage counts as an incomplete last write only if it is after the recovery point and no intact
-//! batch follows, in its file or in a later one. It is truncated, and its bytes are kept in a
-//! `.quarantine` file. Any other damage means that records were lost which had been on disk: the
-//! log is not opened, and no file is changed, created or removed, unless
-//! [`OpenInfo::accept_damage`] is set.
+//! Corruption is treated as a torn write only if it is after the recovery point and no intact batch follows, in its
+//! file or a later one. The torn tail is truncated, and its bytes are saved in a `.quarantine` file. Any other
+//! corruption means that records that had been on disk were lost: the log is not opened, and no file is changed,
+//! created or removed, unless [`OpenInfo::accept_damage`] is set.
 
 mod check;
 mod files;
@@ -45,23 +43,23 @@ pub(crate) use plan::quarantine_path;
 use plan::{Plan, Step};
 pub(crate) use producers::{Replay, rebuild_producers};
 
-/// What is known about a log from outside of its directory.
+/// The inputs for opening a log that are stored outside its directory.
 #[derive(Clone, Debug)]
 pub struct OpenInfo {
     /// The partition.
     pub partition: TopicPartition,
-    /// Expected id of its topic; `None` accepts the one in the directory.
+    /// The expected topic id; `None` accepts the one in the directory.
     pub topic_id: Option<TopicId>,
     /// Whether the log directory was shut down cleanly.
     pub clean: bool,
     /// Offset up to which the records are known to be on disk.
     pub recovery_point: Offset,
-    /// First readable offset.
+    /// The checkpointed log start offset.
     pub log_start: Offset,
     /// Settings.
     pub config: Arc<LogConfig>,
-    /// Whether the operator accepts that damaged records, and all after them, are truncated; their
-    /// bytes are kept in `.quarantine` files.
+    /// Whether the operator accepts that corrupt records, and all records after them, are truncated; their bytes are
+    /// saved in `.quarantine` files.
     pub accept_damage: bool,
     /// The current time.
     pub now: WallTime,
@@ -77,17 +75,16 @@ pub struct RecoveryReport {
     pub truncated_bytes: u64,
     /// Files with the truncated bytes.
     pub quarantined: Vec<PathBuf>,
-    /// Segments whose indexes were rebuilt.
+    /// Number of segments whose indexes were rebuilt.
     pub rebuilt_segments: usize,
-    /// Leftover files that were removed.
+    /// Number of leftover files that were removed.
     pub removed_files: usize,
-    /// The recovery point, if the log ends before it after an unclean shutdown, at the end of a
-    /// batch. Records that were on disk are gone, which no power cut can cause. If the log ended
-    /// within a batch, it would not be opened.
+    /// The recovery point, if after an unclean shutdown the log ends below it, on a batch boundary. Flushed records are
+    /// then missing, which a power failure cannot cause. If the log ended within a batch, it would not be opened.
     pub ends_before: Option<Offset>,
 }
 
-/// A log whose end was not checked since the last shutdown; it must be recovered before use.
+/// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]
 pub struct UnrecoveredLog<S: Storage> {
     home: Home<S>,
@@ -97,12 +94,12 @@ pub struct UnrecoveredLog<S: Storage> {
     discards_torn_tail: bool,
 }
 
-/// Whether a crash has left only the beginning of `partition.metadata`. Such a file is ignored: it
-/// is not synced before the first records are.
+/// Whether a crash left only a prefix of `partition.metadata`. Such a file is ignored, because it is only synced
+/// together with the first records.
 fn is_unfinished(text: &[u8]) -> bool {
     let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let whole = render_topic_id(TopicId::default());
-    // The id may be that of any topic which has had the name.
+    // The id may belong to any topic that has had this name.
     let fixed = whole.len() - TopicId::default().to_string().len();
     written < whole.len()
         && text.iter().zip(whole.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
@@ -133,16 +130,16 @@ impl<S: Storage> UnrecoveredLog<S> {
         }
     }
 
-    /// Makes recovery take every gap between segments after the recovery point for a lost write, even in a
-    /// compacted topic. The caller must have stored a recovery point at or after
-    /// [`Cleanable::until`](crate::Cleanable) before each compaction.
+    /// Makes recovery treat every gap between segments after the recovery point as a lost write, even in a compacted
+    /// topic. Before each compaction, the caller must have checkpointed a recovery point at or after
+    /// [`Cleanable::until`](crate::Cleanable).
     #[must_use]
     pub fn after_power_loss(self) -> Self {
         Self { after_power_loss: true, ..self }
     }
 
-    /// Makes recovery cut off an incomplete last write without keeping a copy, for a disk that has no
-    /// space for one. It has no effect with [`OpenInfo::accept_damage`], which may cut off intact batches.
+    /// Makes recovery truncate a torn tail without saving a copy, for a disk that has no space for one. Has no effect
+    /// with [`OpenInfo::accept_damage`], which may truncate intact batches.
     #[must_use]
     pub fn discarding_torn_tail(self) -> Self {
         Self { discards_torn_tail: !self.info.accept_damage, ..self }
@@ -153,8 +150,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         self.topic_id
     }
 
-    /// Whether the directory has never held a record. Only then may it get a topic id for sure: the
-    /// records in a directory without one could be those of a deleted topic with the same name.
+    /// Whether the directory has never held a record. Only then is it safe to assign it a topic id: records in a
+    /// directory without one could belong to a deleted topic with the same name.
     ///
     /// # Errors
     /// The disk failed.
@@ -164,23 +161,23 @@ impl<S: Storage> UnrecoveredLog<S> {
         Ok(!entries.iter().any(|entry| has_history(entry, Offset::ZERO)))
     }
 
-    /// Recovers the log, so that it can be used. If its log directory has a journal, that must have
-    /// been replayed by [`LogDirectory::open`](crate::LogDirectory::open).
+    /// Recovers the log so that it can be used. If its log directory has a journal, that must already have been
+    /// replayed by [`LogDirectory::open`](crate::LogDirectory::open).
     ///
-    /// Records after the recovery point may only be in memory, so they do not count as durable
-    /// until the next flush. A log that starts after its recovery point is flushed at once.
+    /// Records after the recovery point may exist only in the page cache, so they are not considered durable until the
+    /// next flush. A log that starts after its recovery point is flushed immediately.
     ///
     /// # Errors
-    /// Records are damaged and must not be truncated, or the disk failed.
+    /// Records are corrupt and must not be truncated, or the disk failed.
     pub fn recover(self) -> Result<(PartitionLog<S>, RecoveryReport), OpenError> {
         self.recover_with(|checks| checks.iter_mut().for_each(SegmentCheck::run))
     }
 
-    /// As [`UnrecoveredLog::recover`]; `run` gets the segments to check, a few at a time and in
-    /// order, and may check them on several threads.
+    /// Like [`UnrecoveredLog::recover`], but `run` receives the segments to check, a few at a time and in order, and
+    /// may check them on several threads.
     ///
     /// # Errors
-    /// As [`UnrecoveredLog::recover`].
+    /// See [`UnrecoveredLog::recover`].
     pub fn recover_with(
         self,
         run: impl FnMut(&mut [SegmentCheck<S>]),
@@ -191,8 +188,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         plan.steps.retain(|step| !(discards && matches!(step, Step::Quarantine { .. })));
         let (parts, report) = plan.carry_out()?;
         let mut log = PartitionLog::assemble(parts);
-        // A log counts as durable up to its start. A killed process may not have synced the names
-        // that show where that is, nor the deleted records in the first segment.
+        // A log is considered durable up to its start offset. A killed process may not have synced the directory
+        // entries that determine that offset, nor the deleted records in the first segment.
         if !clean && recovery_point < log.log_start_offset() {
             log.flush().map_err(|error| match error {
                 LogError::Disk(source) => disk(log.dir(), source),
@@ -216,11 +213,11 @@ impl<S: Storage> UnrecoveredLog<S> {
     }
 }
 
-/// Most segments to check at once; their files are open. All new indexes stay in memory until the
-/// plan is carried out: about 8 MB for a GiB of records.
+/// Maximum number of segments to check at once, with their files open. All rebuilt indexes stay in memory until the
+/// plan is applied: about 8 MB per GiB of records.
 const CHECKED_AT_ONCE: usize = 16;
 
-/// The first half: the segments as they will be, and the steps to get there.
+/// The state of the planning phase: the segments as they will be after recovery, and the steps to get there.
 struct Recovery<S: Storage> {
     home: Home<S>,
     info: OpenInfo,
@@ -232,9 +229,9 @@ struct Recovery<S: Storage> {
     snapshots: Vec<Offset>,
     epochs: LeaderEpochs,
     epochs_known: bool,
-    // First segment whose index of aborted transactions must be rebuilt; all later ones are too.
+    // The first segment whose transaction index must be rebuilt; so must those of all later segments.
     untold: Option<Offset>,
-    // Checked segments without batches of producers.
+    // Checked segments that have no batches with a producer id.
     plain: Vec<Offset>,
     names_unsynced: bool,
     steps: Vec<Step>,
@@ -270,8 +267,8 @@ impl<S: Storage> Recovery<S> {
         &mut self,
         mut run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(), OpenError> {
-        // The segment that ends at the recovery point may have been closed since, with its indexes
-        // written but not synced. Empty segments after it do not show where it ends.
+        // The segment that ends at the recovery point may have been rolled since, with its indexes written but not
+        // synced. Empty segments after it do not show where it ends.
         let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
         let filled = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
         let unsafe_from =
@@ -291,7 +288,7 @@ impl<S: Storage> Recovery<S> {
         Ok(())
     }
 
-    // Checks the next segments that need it; returns the index of the next one.
+    // Checks the next group of segments that need it; returns the index at which to continue.
     fn check_some(
         &mut self,
         from: usize,
@@ -300,7 +297,7 @@ impl<S: Storage> Recovery<S> {
     ) -> Result<usize, OpenError> {
         let needs_check = |index: &usize| {
             let segment = &self.segments[*index];
-            // An empty last segment needs no check; most partitions of a large node have only that.
+            // An empty last segment needs no check; on a large broker, most partitions have nothing else.
             let nothing = index + 1 == self.segments.len() && segment.is_empty();
             (unsafe_from <= *index && !nothing) || self.unindexed.contains(&segment.base())
         };
@@ -322,7 +319,7 @@ impl<S: Storage> Recovery<S> {
         self.segments.splice(first..first, segments);
         for (index, checked) in (first..).zip(checked) {
             self.take_over(index, unsafe_from <= index, checked?)?;
-            // Damage is cut off, with all segments after it.
+            // Corruption was truncated, along with all later segments.
             if self.segments.len() < end {
                 return Ok(self.segments.len());
             }
@@ -339,8 +336,7 @@ impl<S: Storage> Recovery<S> {
         let Self { home, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = home.dir.join(file_name(segment.base(), LOG_SUFFIX));
-        // For a segment that only lacks an index, the epochs in the file are valid, and so are
-        // newer ones.
+        // For a segment that only lacks an index, the checkpointed epochs are valid, including newer ones.
         for (epoch, offset) in checked.epochs.into_iter().filter(|_| unsynced) {
             epochs.assign(epoch, offset);
         }
@@ -349,7 +345,7 @@ impl<S: Storage> Recovery<S> {
         if !checked.producers {
             self.plain.push(segment.base());
         }
-        // The next clean start will trust the indexes.
+        // Startup after the next clean shutdown will trust the indexes.
         segment.set_unsynced(true);
         self.names_unsynced = true;
         segment.complete_times(home).map_err(|source| disk(&path, source))?;
@@ -359,7 +355,7 @@ impl<S: Storage> Recovery<S> {
         let synced_to =
             follows.map_or(self.info.recovery_point, |base| base.min(self.info.recovery_point));
         match checked.damage {
-            // The rest are preallocated zeros that were not truncated.
+            // The rest of the file is preallocated zeros that were never trimmed.
             Some(_) if written == position && next >= synced_to => {
                 self.cut_off(index, position);
                 self.check_gap(index, next, unsynced)
@@ -369,14 +365,13 @@ impl<S: Storage> Recovery<S> {
         }
     }
 
-    // Checks that the next segment begins where this one ends. Only compaction leaves gaps, and
-    // segments never overlap. Compaction may have been disabled since, but it never works after the
-    // recovery point.
+    // Checks that the next segment begins where this one ends. Only compaction leaves gaps, and segments never overlap.
+    // Compaction may have been disabled since, but it never touches offsets after the recovery point.
     fn check_gap(&mut self, index: usize, next: Offset, unsynced: bool) -> Result<(), OpenError> {
         let Some(base) = self.segments.get(index + 1).map(Segment::base) else { return Ok(()) };
         let compacted = self.may_have_gaps || base <= self.info.recovery_point;
         let fits = if compacted { next <= base } else { next == base };
-        // If segments were being deleted, some of them may still exist.
+        // An interrupted deletion may have left some segments behind.
         let deleted = base <= self.info.log_start;
         if !unsynced || fits || deleted {
             return Ok(());
@@ -386,7 +381,7 @@ impl<S: Storage> Recovery<S> {
         self.damaged(index, size, next, error, (size, size))
     }
 
-    // Decides whether damage is an incomplete last write, and plans to truncate it if so.
+    // Decides whether the corruption is a torn write, and plans to truncate it if so.
     fn damaged(
         &mut self,
         index: usize,
@@ -405,7 +400,7 @@ impl<S: Storage> Recovery<S> {
         for later in self.segments.split_off(index + 1).iter().rev() {
             self.steps.push(Step::SetAside(later.base()));
         }
-        // The last batch may itself end in zeros, so a part of them is kept.
+        // The last batch may itself end in zeros, so quarantine some of them too.
         let kept = len.min(written + 4096);
         self.quarantine(base, position, kept);
         self.cut_off(index, position);
@@ -463,8 +458,8 @@ impl<S: Storage> Recovery<S> {
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
         if self.segments.is_empty() || end < log_start {
-            // All records are before the log start, so the log is restarted, as in Kafka. They are
-            // kept, because the checkpoint may be that of an earlier log with the same name.
+            // All records are below the log start offset, so the log is fully truncated, as in Kafka. The records are
+            // quarantined, because the checkpoint may belong to an earlier log with the same name.
             let gone = std::mem::take(&mut self.segments);
             self.steps.retain(|step| !matches!(step, Step::WriteIndexes(_)));
             self.steps.extend(gone.iter().map(|gone| Step::SetAside(gone.base())));
@@ -508,7 +503,7 @@ impl<S: Storage> Recovery<S> {
             producers,
             snapshots,
             names_unsynced: self.names_unsynced || unsynced,
-            // The crash may have come before the first flush.
+            // The crash may have happened before the first flush.
             new: unsynced,
             closed_at: info.clean.then_some(end),
             end_unproven: stopped_at.is_some(),
@@ -529,8 +524,8 @@ impl<S: Storage> Recovery<S> {
         Err(OpenError::Corrupt { segment, position, detail, source })
     }
 
-    // The end recorded by the clean shutdown, if the snapshot and the recovery point agree: then
-    // nothing is read.
+    // The log end offset recorded by a clean shutdown, if the snapshot and the recovery point agree on it. No segment
+    // is read in that case.
     fn stopped_at(&self) -> Option<Offset> {
         let end = self.info.recovery_point;
         let active = self.segments.last()?;

@@ -1,9 +1,9 @@
-//! Reserved space of a log directory: a file that is shrunk when the disk is full, so that the
-//! writes which are needed to free space still succeed.
+//! A log directory's reserved space: a file that is shrunk when the disk is full, so that the writes needed to free
+//! space still succeed.
 //!
-//! Released space must not go to ordinary records. So the directory counts as full from the first
-//! failed write until the reserve is complete again and as much is free besides; the caller rejects
-//! records meanwhile.
+//! Ordinary records must not consume the released space. The directory is therefore considered full from the first
+//! failed write until the reserve is fully restored and the same amount is free in addition; the caller rejects records
+//! in the meantime.
 
 use std::error::Error;
 use std::io;
@@ -31,7 +31,7 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// The part of a reserve of `size` bytes that this priority must leave.
+    /// The number of bytes of a reserve of `size` bytes that this priority must leave unused.
     fn floor(self, size: u64) -> u64 {
         match self {
             Self::InternalTopic => size / 2,
@@ -46,12 +46,12 @@ impl Priority {
 pub struct Reserve<S> {
     storage: Arc<S>,
     dir: PathBuf,
-    /// Size of the complete reserve in bytes.
+    /// The reserve's full size in bytes.
     size: u64,
-    /// Length of the file when it was last seen.
+    /// The last observed length of the file.
     remaining: AtomicU64,
     full: AtomicBool,
-    /// Whether a write of a higher priority has needed more than internal topics may use.
+    /// Whether a higher-priority write has needed more than internal topics may use.
     scarce: AtomicBool,
     /// Held while the file's length changes.
     resizing: Mutex<()>,
@@ -61,14 +61,14 @@ pub struct Reserve<S> {
 const FRACTION: u64 = 32;
 /// Enough for days of an idle metadata log, and for the checkpoints of 100,000 partitions.
 const SIZE_MAX: u64 = 32 << 20;
-/// XFS needs some hundred KiB free to create a file. A smaller file system reserves an eighth.
+/// XFS needs a few hundred KiB free to create a file. Very small file systems reserve an eighth instead.
 const SIZE_MIN: u64 = 1 << 20;
-/// The first release for a write is this fraction of the reserve, and each further one doubles.
-/// Small steps limit what another program on the same disk can take.
+/// The first release for a write is this fraction of the reserve, and each further release doubles. Small steps limit
+/// how much another program on the same disk can take.
 const FIRST_STEP: u64 = 128;
 
 impl<S: Storage> Reserve<S> {
-    /// Changes nothing on disk. A storage without a size limit has no reserve.
+    /// Changes nothing on disk. Storage without a size limit has no reserve.
     pub(crate) fn new(storage: Arc<S>, dir: &Path) -> io::Result<Self> {
         let total = storage.space(dir)?.map_or(0, |space| space.total);
         let size = (total / FRACTION).clamp(SIZE_MIN.min(total / 8), SIZE_MAX);
@@ -76,8 +76,8 @@ impl<S: Storage> Reserve<S> {
         Ok(Self { storage, dir: dir.to_path_buf(), size, remaining, full, scarce, resizing })
     }
 
-    /// Allocates the reserve at a start. If that would take more than half of the free space, it
-    /// stays incomplete and the directory counts as full.
+    /// Allocates the reserve at startup. If that would take more than half of the free space, the reserve stays
+    /// incomplete and the directory is considered full.
     ///
     /// # Errors
     /// The disk failed.
@@ -98,13 +98,13 @@ impl<S: Storage> Reserve<S> {
         self.full.load(Ordering::Acquire)
     }
 
-    /// Whether records of internal topics must be rejected too. Otherwise they would take what is
-    /// released for checkpoints and metadata.
+    /// Whether records of internal topics must be rejected too, so that they do not consume the space released for
+    /// checkpoints and metadata.
     pub fn is_scarce(&self) -> bool {
         self.scarce.load(Ordering::Acquire)
     }
 
-    /// Size of the complete reserve in bytes.
+    /// The reserve's full size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -114,13 +114,13 @@ impl<S: Storage> Reserve<S> {
         self.remaining.load(Ordering::Acquire)
     }
 
-    /// Whether so little is free that optional work, such as compaction, would fill the disk.
+    /// Whether free space is so low that optional work, such as compaction, would fill the disk.
     pub fn is_low(&self) -> bool {
         self.is_full() || self.free_space().is_ok_and(|free| free < self.size)
     }
 
-    /// Records that a write has found the disk full. The first time an eighth of the reserve is
-    /// released, for small writes that are not retried.
+    /// Records that a write failed because the disk is full. The first call releases an eighth of the reserve, for
+    /// small writes that are not retried.
     ///
     /// # Errors
     /// The disk failed.
@@ -132,11 +132,11 @@ impl<S: Storage> Reserve<S> {
         unless_shortage(self.shrink(self.size / 8, self.size - self.size / 8)).map(drop)
     }
 
-    /// Runs `write`, and repeats it with more released space for as long as it finds the disk full
-    /// and its priority allows. It must be safe to repeat.
+    /// Runs `write`, and retries it with more released space for as long as the disk is full and `priority` allows.
+    /// `write` must be safe to retry.
     ///
     /// # Errors
-    /// The last error of `write`.
+    /// The last error from `write`.
     pub fn retry<T, E: Error + 'static>(
         &self,
         priority: Priority,
@@ -156,8 +156,8 @@ impl<S: Storage> Reserve<S> {
         }
     }
 
-    /// Releases space for a write that has found the disk full `attempt` times before. Returns
-    /// false if none is left for this priority, or if the reserve cannot be shrunk.
+    /// Releases space for a write that has already been retried `attempt` times on a full disk. Returns false if none
+    /// is left for this priority, or if the reserve cannot be shrunk.
     pub fn release(&self, priority: Priority, attempt: u32) -> bool {
         let _resizing = self.resizing.lock();
         self.full.store(true, Ordering::Release);
@@ -169,7 +169,7 @@ impl<S: Storage> Reserve<S> {
             self.scarce.store(true, Ordering::Release);
         }
         match shrunk {
-            // The disk may be out of inodes, and the empty file still has one.
+            // The disk may be out of inodes, and the empty reserve file still holds one.
             Ok(false) if priority == Priority::Metadata => {
                 self.storage.remove_file(&self.path()).is_ok()
             }
@@ -180,12 +180,12 @@ impl<S: Storage> Reserve<S> {
     /// Whether the file system reports enough free space for [`Reserve::replenish`] to succeed.
     pub fn may_replenish(&self) -> bool {
         let needed = (2 * self.size).saturating_sub(self.remaining());
-        // The allocation meets an error again, and reports it.
+        // If the query fails, the allocation hits the same error and reports it.
         !self.free_space().is_ok_and(|free| free < needed)
     }
 
-    /// Ends the full condition if the reserve can be completed and as much again can be allocated.
-    /// Returns whether the disk has space now.
+    /// Clears the full state if the reserve can be restored and the same amount can be allocated in addition. Returns
+    /// whether the disk has space now.
     ///
     /// # Errors
     /// The disk failed.
@@ -226,7 +226,7 @@ impl<S: Storage> Reserve<S> {
             return Err(error);
         }
         self.remaining.store(len, Ordering::Release);
-        // The space is needed most after a power cut, to replay the journal.
+        // Sync the reserve: it is needed most after a power failure, to replay the journal.
         sync_file(&file)?;
         sync_names(&*self.storage, &self.dir)
     }
@@ -243,7 +243,7 @@ impl<S: Storage> Reserve<S> {
         Ok(true)
     }
 
-    // An operator may have removed the file to get at its space.
+    // An operator may have deleted the file to reclaim its space.
     fn read_remaining(&self) -> io::Result<u64> {
         let len = if_exists(self.storage.open(&self.path()))?.map_or(Ok(0), |file| file.len())?;
         self.remaining.store(len, Ordering::Release);

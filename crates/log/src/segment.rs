@@ -1,7 +1,7 @@
-//! One segment: a file of batches and its indexes.
+//! A log segment: a file of batches and its indexes.
 //!
-//! A segment that is not in use has no open file. Only the last segment of a log is active;
-//! [`Segment::seal`] has closed the others.
+//! An idle segment keeps no file open. Only the last segment of a log is active; the others have been closed by
+//! [`Segment::seal`].
 
 mod find;
 mod times;
@@ -25,7 +25,7 @@ use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::storage::{Storage, StorageFile, if_exists, sync_file, unless_shortage};
 use crate::txn_index::AbortedTransaction;
 
-/// Storage and directory of a log.
+/// The storage and directory that hold a log's files.
 #[derive(Debug)]
 pub(crate) struct Home<S> {
     pub(crate) storage: Arc<S>,
@@ -50,7 +50,7 @@ pub(crate) struct Outgoing<'a> {
 #[derive(Debug)]
 pub(crate) struct Segment<F> {
     base: Offset,
-    /// Size of the complete batches; other bytes after them in the file are not part of the log.
+    /// Total size of the complete batches; any bytes after them in the file are not part of the log.
     size: u64,
     /// End of the preallocated zeros; 0 if there are none.
     reserved: u64,
@@ -64,8 +64,7 @@ pub(crate) struct Segment<F> {
     max_timestamp: Option<Option<TimeEntry>>,
     // Outer `None`: not read from the first batch yet.
     first_timestamp: Option<Option<Timestamp>>,
-    /// Whether the time index is known to be right even for batches whose headers have wrong
-    /// timestamps.
+    /// Whether the time index is known to be correct, even for batches whose headers have wrong timestamps.
     times_proven: bool,
     created: WallTime,
     modified: WallTime,
@@ -73,8 +72,7 @@ pub(crate) struct Segment<F> {
 }
 
 impl<F: StorageFile> Segment<F> {
-    /// Creates the files of an empty segment, without keeping them open. Their names are durable
-    /// once the directory is synced.
+    /// Creates the files of an empty segment, without keeping them open. They are durable once the directory is synced.
     pub(crate) fn create<S: Storage<File = F>>(
         home: &Home<S>,
         base: Offset,
@@ -102,23 +100,26 @@ impl<F: StorageFile> Segment<F> {
             times_proven: true,
             created: now,
             modified: now,
-            // The names are synced with the directory.
+            // The new files become durable when the directory is synced.
             unsynced: false,
         }
     }
 
-    /// Creates the files of a [new](Segment::new) segment, unless a file with its name has content.
+    /// Creates the files of a [new](Segment::new) segment. Fails if a non-empty log file with its name exists.
     pub(crate) fn create_files<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<()> {
         let path = home.dir.join(file_name(self.base, LOG_SUFFIX));
         if if_exists(home.storage.open(&path))?.map_or(Ok(0), |file| file.len())? != 0 {
-            let text = format!("{} is not part of the log, and is not empty", path.display());
+            let text = format!(
+                "cannot create a segment: {} already exists, is not empty and is not part of the log",
+                path.display()
+            );
             return Err(io::Error::other(text));
         }
         home.storage.create(&path)?;
         self.persist_indexes(home)
     }
 
-    /// A segment with existing files; none is opened.
+    /// A segment whose files already exist; does not open them.
     pub(crate) fn existing(
         base: Offset,
         size: u64,
@@ -144,7 +145,7 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
-    /// A segment that compaction writes: not part of a log yet, with other names for its indexes.
+    /// A segment that compaction is writing: not yet part of a log, with `.cleaned` index files.
     pub(crate) fn cleaned(base: Offset, file: Arc<F>) -> Self {
         Self {
             kept: Some(file),
@@ -158,8 +159,7 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
-    /// Reads these of the indexes under the names that compaction gave them, until
-    /// [`Segment::take_final_names`].
+    /// Reads the selected indexes from their `.swap` files, until [`Segment::take_final_names`].
     pub(crate) fn use_swap_names(&mut self, which: [bool; 3]) {
         let [index, time_index, aborted] = INDEX_SWAP_SUFFIXES;
         if which[0] {
@@ -173,13 +173,12 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
-    /// Reads the records from this file, which has another name, until
-    /// [`Segment::take_final_names`].
+    /// Reads the records from `file`, which still has its `.swap` name, until [`Segment::take_final_names`].
     pub(crate) fn lend(&mut self, file: Arc<F>) {
         self.kept = Some(file);
     }
 
-    /// All files have their own names.
+    /// Switches back to the regular file names, without the `.swap` suffix.
     pub(crate) fn take_final_names(&mut self) {
         self.index.set_suffix(INDEX_SUFFIX);
         self.time_index.set_suffix(TIME_INDEX_SUFFIX);
@@ -195,7 +194,7 @@ impl<F: StorageFile> Segment<F> {
         self.size
     }
 
-    /// Sizes of the offset index, the time index and the index of aborted transactions, in bytes.
+    /// Sizes of the offset index, the time index and the transaction index, in bytes.
     pub(crate) fn index_bytes(&self) -> [u64; 3] {
         [self.index.bytes(), self.time_index.bytes(), self.aborted.bytes()]
     }
@@ -205,7 +204,7 @@ impl<F: StorageFile> Segment<F> {
         self.modified
     }
 
-    /// Whether it has no batch and its indexes have no entry.
+    /// Whether the segment has no batches and no index entries.
     pub(crate) fn is_empty(&self) -> bool {
         let indexed = self.index.len() + self.time_index.len() + self.aborted.len();
         self.size == 0 && indexed == 0
@@ -230,7 +229,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(file)
     }
 
-    /// As [`Segment::file`], and keeps it open until [`Segment::release`].
+    /// Like [`Segment::file`], but keeps the file open until [`Segment::release`].
     pub(crate) fn keep_open<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<Arc<F>> {
         let file = self.file(home)?;
         self.kept = Some(Arc::clone(&file));
@@ -251,8 +250,8 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Whether the next `bytes`, up to offset `last`, must go to a new segment (Kafka's
-    /// `LogSegment.shouldRoll`); `timestamp` is the largest of them.
+    /// Whether appending `bytes` bytes up to offset `last` requires a new segment (Kafka's `LogSegment.shouldRoll`).
+    /// `timestamp` is the largest timestamp in the append.
     pub(crate) fn must_roll<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -312,12 +311,12 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Writes zeros after the next `bytes`, unless there are some left. Syncing records that
-    /// overwrite zeros is faster, because the file system need not write its own journal. The zeros
-    /// end at `limit`, the maximum size of the segment.
+    /// Preallocates zeros after the next `bytes`, unless enough are left. Syncing records that overwrite zeros is
+    /// faster, because the file system need not write its own journal. The zeros do not extend beyond `limit`, the
+    /// maximum segment size.
     ///
     /// # Errors
-    /// Some zeros were written and cannot be truncated.
+    /// The zeros were partly written and could not be truncated.
     pub(crate) fn reserve<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -334,7 +333,7 @@ impl<F: StorageFile> Segment<F> {
         let len = usize::try_from(end - next).map_err(io::Error::other)?;
         let zeros = ZEROS.0.get(..len).unwrap_or(&ZEROS.0);
         self.reserved = end;
-        // There may still be room for the records.
+        // There may still be enough space for the records.
         file.write_at(&[zeros], next).or_else(|_| self.give_back(home))
     }
 
@@ -346,8 +345,8 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Notes a batch of `len` bytes at the end of the segment; its header must have the true
-    /// maximum timestamp.
+    /// Updates the size and the indexes for a batch of `len` bytes at the end of the segment. Its header must contain
+    /// the actual maximum timestamp.
     pub(crate) fn note(&mut self, header: &BatchHeader, len: u64, index_interval: u32) {
         let last = header.last_offset();
         let mut newest = self.max_timestamp.flatten();
@@ -369,7 +368,7 @@ impl<F: StorageFile> Segment<F> {
         self.since_index += len;
     }
 
-    /// Notes an aborted transaction whose marker was appended.
+    /// Adds a transaction whose abort marker was appended to the transaction index.
     pub(crate) fn note_aborted(&mut self, aborted: AbortedTransaction) {
         self.aborted.push(aborted);
     }
@@ -383,7 +382,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(self.aborted.entries())
     }
 
-    /// Removes all aborted transactions, so that they can be added again.
+    /// Clears the transaction index, so that it can be rebuilt.
     pub(crate) fn reset_aborted(&mut self) {
         self.aborted.reset();
     }
@@ -436,21 +435,20 @@ impl<F: StorageFile> Segment<F> {
         self.index.is_dirty() || self.time_index.is_dirty() || self.aborted.is_dirty()
     }
 
-    /// Paths of the indexes; the last file may not exist.
+    /// Paths of the three indexes; the transaction index may not exist.
     pub(crate) fn index_paths<S>(&self, home: &Home<S>) -> [PathBuf; 3] {
         let dir = &home.dir;
         [self.index.path(dir), self.time_index.path(dir), self.aborted.path(dir)]
     }
 
-    /// Truncates the segment durably to `position`, where a batch begins whose base offset is
-    /// `offset`.
+    /// Durably truncates the segment to `position`, the start of the batch with base offset `offset`.
     pub(crate) fn truncate<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
         position: u64,
         offset: Offset,
     ) -> Result<(), ReadError> {
-        assert!(position <= self.size, "a truncation only takes away");
+        assert!(position <= self.size, "a truncation cannot extend the segment");
         let file = self.keep_open(home)?;
         self.index.load(&*home.storage, &home.dir)?;
         self.time_index.load(&*home.storage, &home.dir)?;
@@ -464,7 +462,7 @@ impl<F: StorageFile> Segment<F> {
         self.index.truncate_where(|entry| entry.offset < offset);
         self.time_index.truncate_where(|entry| entry.offset < offset);
         self.aborted.truncate_where(|entry| entry.last_offset < offset);
-        // The indexes of an active segment are rebuilt after a crash, so they can wait for space.
+        // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
         unless_shortage(self.persist_indexes(home))?;
         self.refresh_max_timestamp(home)?;
         if position == 0 {
@@ -474,16 +472,16 @@ impl<F: StorageFile> Segment<F> {
     }
 }
 
-/// Number of zeros written at once with `preallocate`: few enough for partitions with little
-/// traffic, and enough that only few syncs must also write the file's length.
+/// Number of zeros written at once with `preallocate`: small enough for low-traffic partitions, and large enough that
+/// few syncs also have to write the file length.
 const RESERVED_AT_ONCE: u64 = ZEROS_LEN as u64;
 const ZEROS_LEN: usize = 1 << 20;
-/// Aligned for direct I/O. The atomic puts the static into `.bss`, which takes no room in the binary.
+/// Aligned for direct I/O. The atomic places the static in `.bss`, which takes no space in the binary.
 #[repr(C, align(4096))]
 pub(crate) struct Zeros(pub(crate) [u8; ZEROS_LEN], AtomicBool);
 pub(crate) static ZEROS: Zeros = Zeros([0; ZEROS_LEN], AtomicBool::new(false));
 
-/// Limits at which a segment is closed.
+/// The limits at which a segment is rolled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RollRules {
     pub(crate) segment_bytes: u64,

@@ -1,8 +1,7 @@
-//! The index of aborted transactions (`.txnindex`), which readers of committed records need.
+//! The transaction index (`.txnindex`), which lists aborted transactions for `read_committed` consumers.
 //!
-//! Like the other indexes, it is in memory for the active segment, and its file is complete once
-//! the segment is closed. A segment without aborted transactions has no such file. Source: Kafka's
-//! `AbortedTxn`, `TransactionIndex`.
+//! Like the other indexes, it is kept in memory for the active segment, and its file is complete once the segment is
+//! closed. A segment without aborted transactions has no such file. Source: Kafka's `AbortedTxn`, `TransactionIndex`.
 
 use ottla_types::{Offset, ProducerId};
 
@@ -12,19 +11,19 @@ use crate::index::Entry;
 /// An aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Its producer.
+    /// The transaction's producer.
     pub producer_id: ProducerId,
-    /// Offset of its first record in this partition.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
-    /// Offset of its marker.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// Last stable offset after the transaction had ended. All transactions that were aborted below
-    /// it have this entry or an earlier one.
+    /// The last stable offset after the transaction ended. Every transaction aborted below that offset is in this entry
+    /// or an earlier one.
     pub last_stable_offset: Offset,
 }
 
 impl AbortedTransaction {
-    /// Whether it overlaps the range from `from` to before `end`.
+    /// Whether the transaction overlaps the range `from..end`.
     pub(crate) fn touches(&self, from: Offset, end: Offset) -> bool {
         from <= self.last_offset && self.first_offset < end
     }

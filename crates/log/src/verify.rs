@@ -1,11 +1,9 @@
-//! Verifies all files of a partition without changing them, for operators and for periodic scrubs.
+//! Verifies all files of a partition without modifying them, for operators and for periodic scrubs.
 //!
-//! The checksum of every batch is verified, and the data derived from batches (indexes, producer
-//! snapshots, leader epochs) is compared with them. Damage counts as an incomplete last write
-//! exactly when it does in recovery.
+//! Every batch's checksum is verified, and the data derived from the batches (indexes, producer snapshots, leader
+//! epochs) is compared with them. Corruption is classified as a torn write by the same rule as in recovery.
 //!
-//! The partition may be in use, but there must be no appends: a batch that is being written looks
-//! like an incomplete one.
+//! The partition may be in use, but there must be no appends: a batch that is being written looks like a torn one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,27 +29,27 @@ use crate::walk::{CheckedWalk, find_batch_after, written_end};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
-    /// Segments that were read.
+    /// Number of segments that were read.
     pub segments: u64,
     /// Number of intact batches.
     pub batches: u64,
     /// Size of the intact batches in bytes.
     pub bytes: u64,
-    /// Size of the preallocated zeros after them in bytes.
+    /// Size of the preallocated zeros after the batches, in bytes.
     pub reserved: u64,
-    /// Problems, in the order of the files; at most [`Verified::MOST_FINDINGS`].
+    /// The problems found, in file order; at most [`Verified::MOST_FINDINGS`].
     pub findings: Vec<Finding>,
-    /// Whether the caller ended it early.
+    /// Whether the caller stopped the verification early.
     pub stopped: bool,
 }
 
 impl Verified {
-    /// Whether the stored leader epochs differ from those of the batches.
+    /// Whether the checkpointed leader epochs differ from the batches' epochs.
     pub fn has_wrong_epochs(&self) -> bool {
         self.findings.iter().any(|one| one.path.ends_with(EPOCHS_FILE))
     }
 
-    /// Most findings for one partition.
+    /// Maximum number of findings for one partition.
     pub const MOST_FINDINGS: usize = 100;
 
     fn note(&mut self, path: PathBuf, position: u64, problem: Problem) {
@@ -80,29 +78,29 @@ pub enum Problem {
     /// The last batch is incomplete, and nothing follows it: the result of a crash.
     #[error("a torn tail of {bytes} bytes")]
     TornTail {
-        /// Distance from the position to the end of the file.
+        /// Number of bytes from the position to the end of the file.
         bytes: u64,
-        /// End of the log without the batch.
+        /// The log end offset without the torn batch.
         end: Offset,
     },
-    /// A batch is damaged, and intact records follow it.
-    #[error("a damaged batch: {0}")]
+    /// A batch is corrupt, and intact records follow it.
+    #[error("corrupt batch: {0}")]
     Batch(BatchError),
-    /// The segment has offsets that are also in the previous one.
-    #[error("the segment begins before the one in front of it ends, at offset {end}")]
+    /// The segment's offsets overlap those of the previous segment.
+    #[error("the segment overlaps the previous segment, which ends at offset {end}")]
     Overlap {
-        /// End of the previous segment.
+        /// The end offset of the previous segment.
         end: Offset,
     },
     /// The leader epoch is lower than that of the previous batch.
-    #[error("leader epoch {found} follows epoch {before}")]
+    #[error("leader epoch decreases from {before} to {found}")]
     EpochFalls {
         /// Epoch of the batch.
         found: LeaderEpoch,
         /// Epoch of the previous batch.
         before: LeaderEpoch,
     },
-    /// An index entry, or another file next to the log, contradicts the batches.
+    /// An index, snapshot or checkpoint is inconsistent with the batches.
     #[error("{0}")]
     Derived(&'static str),
 }
@@ -120,9 +118,9 @@ impl Verified {
 /// How a problem can be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// The next start truncates it, and keeps the bytes in a `.quarantine` file.
+    /// Recovery truncates the bytes at the next startup, and saves them in a `.quarantine` file.
     CutOff,
-    /// It is rebuilt from the batches.
+    /// The file is rebuilt from the batches.
     Rebuild,
     /// The records are lost on this broker, but another replica may have them.
     Replica,
@@ -139,11 +137,11 @@ impl Problem {
     }
 }
 
-/// Verifies a partition's directory. `pace` is called with the number of bytes read, and may wait
-/// or end it.
+/// Verifies a partition directory. `pace` is called with the number of bytes read, and may block or stop the
+/// verification.
 ///
 /// # Errors
-/// The disk failed. Damaged files are findings, not errors.
+/// The disk failed. Corrupt files are findings, not errors.
 pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result<Verified> {
     let entries = storage.list(dir)?;
     let of = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
@@ -161,9 +159,13 @@ pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result
     for (at, entry) in of(SNAPSHOT_SUFFIX) {
         let content = storage.read_small(&entry.path)?.unwrap_or_default();
         if decode(content.into()).is_err() {
-            seen.note(entry.path.clone(), 0, Problem::Derived("not a snapshot of producers"));
+            seen.note(entry.path.clone(), 0, Problem::Derived("invalid producer snapshot"));
         } else if end < at {
-            seen.note(entry.path.clone(), 0, Problem::Derived("producers behind the log's end"));
+            seen.note(
+                entry.path.clone(),
+                0,
+                Problem::Derived("producer snapshot is beyond the log end offset"),
+            );
         }
     }
     Ok(seen)
@@ -178,8 +180,8 @@ pub(crate) struct Segments<'a> {
     pub(crate) epochs: Option<&'a LeaderEpochs>,
 }
 
-/// Verifies segments in order; returns the end of the last one. Segments that were deleted
-/// meanwhile are skipped.
+/// Verifies segments in order; returns the end offset of the last one. Segments that were deleted in the meantime are
+/// skipped.
 pub(crate) fn verify_segments<S: Storage>(
     storage: &S,
     dir: &Path,
@@ -216,13 +218,13 @@ fn read_epochs<S: Storage>(
     match LeaderEpochs::parse(&String::from_utf8_lossy(&text)) {
         Ok(epochs) => Ok(Some(epochs)),
         Err(_) => {
-            seen.note(path, 0, Problem::Derived("not a checkpoint of leader epochs"));
+            seen.note(path, 0, Problem::Derived("invalid leader epoch checkpoint"));
             Ok(None)
         }
     }
 }
 
-/// State of the log before a segment.
+/// The log's end offset and leader epoch before the current segment.
 struct Before {
     end: Offset,
     epoch: Option<LeaderEpoch>,
@@ -308,10 +310,11 @@ impl<S: Storage> Segment<'_, S> {
             seen.note(self.path(LOG_SUFFIX), position, problem);
         }
         if before.epoch.is_none_or(|before| before < found) {
-            // The epochs have no entry for offsets before the log start.
+            // The leader epoch cache has no entry for offsets below the log start offset.
             let told = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
             if told.is_some_and(|told| told != found) {
-                let problem = Problem::Derived("the leader epochs are others than the batches'");
+                let problem =
+                    Problem::Derived("the leader epoch checkpoint does not match the batches");
                 seen.note(self.dir.join(EPOCHS_FILE), 0, problem);
             }
             before.epoch = Some(found);
@@ -324,8 +327,7 @@ impl<S: Storage> Segment<'_, S> {
         Ok(follows && written_end(file, position, self.len)? == position)
     }
 
-    /// Reports damage: as an incomplete last write if no intact batch follows, in this file or a
-    /// later one.
+    /// Classifies corruption: it is a torn tail if no intact batch follows, in this file or a later one.
     fn damage(
         &self,
         file: &S::File,
@@ -350,7 +352,7 @@ impl<S: Storage> Segment<'_, S> {
     }
 }
 
-/// Index entries of a segment that were not compared with a batch yet.
+/// A segment's index entries that have not been compared with a batch yet.
 struct Indexes {
     offsets: Entries<OffsetEntry>,
     times: Entries<TimeEntry>,
@@ -427,12 +429,12 @@ impl<E: Entry> Entries<E> {
         if content.is_none() && E::NEEDED && segment.len > 0 && !segment.later.is_empty() {
             read.wrong = Some((0, "the index is missing"));
         } else if bytes.len() % E::LEN != 0 {
-            read.wrong = Some((read.entries.len(), "a part of an entry at the end"));
+            read.wrong = Some((read.entries.len(), "partial entry at the end of the index"));
         }
         Ok(read)
     }
 
-    /// Checks the next entries until `holds` returns `None`.
+    /// Checks entries until `check` returns `None`.
     fn pass(&mut self, holds: impl Fn(&E) -> Option<bool>) {
         while let Some(entry) = self.entries.get(self.next) {
             let verdict = match entry {
@@ -441,7 +443,7 @@ impl<E: Entry> Entries<E> {
             };
             let Some(right) = verdict else { return };
             if !right {
-                self.wrong.get_or_insert((self.next, "an entry that does not fit the batches"));
+                self.wrong.get_or_insert((self.next, "index entry does not match the batches"));
             }
             self.next += 1;
         }

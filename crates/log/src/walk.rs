@@ -12,26 +12,26 @@ use crate::error::ReadError;
 use crate::storage::{StorageFile, read_full};
 use crate::window::Window;
 
-// All bytes are read, so large reads are best.
+// Every byte is read, so large reads are most efficient.
 const CHECK_CHUNK: usize = 256 << 10;
 
 /// A batch with its position in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Placed {
-    /// Position of its first byte.
+    /// The position of the batch's first byte.
     pub(crate) position: u64,
-    /// Its header.
+    /// The batch header.
     pub(crate) header: BatchHeader,
 }
 
 impl Placed {
-    /// Position after its last byte.
+    /// The position after the batch's last byte.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.header.total_len() as u64
     }
 }
 
-/// Reads one header after the other. Bodies are not read, unless the window is larger.
+/// Iterates over batch headers. Bodies are not read, unless the window happens to cover them.
 #[derive(Debug)]
 pub(crate) struct HeaderWalk<'w, F> {
     file: Arc<F>,
@@ -53,7 +53,7 @@ impl<'w, F: StorageFile> HeaderWalk<'w, F> {
         Self { file, segment, position, end, window }
     }
 
-    /// The same iteration, from another batch.
+    /// Restarts the iteration at the batch at `position`.
     pub(crate) fn again_from(self, position: u64) -> Self {
         Self { position, ..self }
     }
@@ -92,8 +92,8 @@ pub(crate) fn read_batch<F: StorageFile>(
     })
 }
 
-/// The header of a batch. If its maximum timestamp must be wrong, it is replaced by the largest one
-/// of the records. Damaged batches are returned unchanged.
+/// The header of a batch. An implausible maximum timestamp is replaced by the largest record timestamp. A corrupt
+/// batch's header is returned unchanged.
 pub(crate) fn with_true_time<F: StorageFile>(
     file: &F,
     segment: Offset,
@@ -109,7 +109,7 @@ pub(crate) fn with_true_time<F: StorageFile>(
     }
 }
 
-/// Reads a range of a file; shorter only at the end of the file.
+/// Reads a range of a file; the result is shorter only at the end of the file.
 pub(crate) fn read_range<F: StorageFile>(
     file: &F,
     position: u64,
@@ -144,7 +144,7 @@ impl Boundary {
     }
 }
 
-/// Reads a file completely and verifies every batch, for recovery.
+/// Iterates over a file's batches, reading every byte and verifying every checksum, for recovery.
 #[derive(Debug)]
 pub(crate) struct CheckedWalk<'a, F> {
     file: &'a F,
@@ -179,17 +179,17 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
         }
     }
 
-    /// The same iteration, with another size of reads.
+    /// Sets the read size.
     pub(crate) fn by(self, chunk: usize) -> Self {
         Self { chunk, ..self }
     }
 
-    /// The same iteration from a batch at `position`, whose offset must be at least `next_offset`.
+    /// Starts at the batch at `position` instead, whose base offset must be at least `next_offset`.
     pub(crate) fn from(self, position: u64, next_offset: Offset) -> Self {
         Self { position, next_offset, ..self }
     }
 
-    /// The header of the last batch; see [`BatchHeader::with_true_time`].
+    /// Corrects the maximum timestamp in the last batch's header; see [`BatchHeader::with_true_time`].
     pub(crate) fn with_true_time(&self, header: BatchHeader) -> BatchHeader {
         header.with_true_time(self.batch(), &DecompressLimits::default())
     }
@@ -199,7 +199,7 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
         self.buffer.get(self.used - self.batch_len..self.used).unwrap_or_default()
     }
 
-    /// Position of the next batch; after an error, of the damage.
+    /// The position of the next batch or, after an error, of the corruption.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
@@ -209,8 +209,8 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
         self.next_offset
     }
 
-    /// Header of the next batch, whose checksum was verified; `None` at the end. The inner error is
-    /// damage at [`CheckedWalk::position`].
+    /// Verifies the next batch's checksum and returns its header; `None` at the end. The inner error reports corruption
+    /// at [`CheckedWalk::position`].
     pub(crate) fn next(&mut self) -> std::io::Result<Option<Result<BatchHeader, BatchError>>> {
         if self.position >= self.end {
             return Ok(None);
@@ -271,8 +271,8 @@ fn checked_header(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     BatchHeader::parse(batch)
 }
 
-/// Searches byte by byte for an intact batch after `from` with an offset of at least `at_least`. If
-/// there is one, the damage before it is not an incomplete last write.
+/// Searches byte by byte for an intact batch after `from` with an offset of at least `at_least`. If there is one, the
+/// corruption before it is not a torn write.
 pub(crate) fn find_batch_after<F: StorageFile>(
     file: &F,
     from: u64,
@@ -282,8 +282,8 @@ pub(crate) fn find_batch_after<F: StorageFile>(
     Ok(find_batch_within(file, from..end, end, at_least)?.map(|batch| batch.start))
 }
 
-/// The place of the first intact batch that begins within `starts`, ends by `end`, and has an offset
-/// of at least `at_least`.
+/// The byte range of the first intact batch that begins within `starts`, ends by `end`, and has an offset of at least
+/// `at_least`.
 pub(crate) fn find_batch_within<F: StorageFile>(
     file: &F,
     starts: Range<u64>,
@@ -318,7 +318,7 @@ pub(crate) fn find_batch_within<F: StorageFile>(
     Ok(None)
 }
 
-/// End of a range of a file without the zeros at its end, which are preallocated.
+/// The end of a file range, excluding trailing preallocated zeros.
 pub(crate) fn written_end<F: StorageFile>(file: &F, from: u64, end: u64) -> std::io::Result<u64> {
     let mut end = end;
     let mut buffer = vec![0; CHECK_CHUNK.min(usize::try_from(end - from).unwrap_or(CHECK_CHUNK))];

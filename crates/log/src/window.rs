@@ -1,7 +1,7 @@
-//! A part of a segment's file in memory, so that nothing is read twice.
+//! A buffered window into a segment file, so that no bytes are read twice.
 //!
-//! A read needs the headers of batches first. If the batches are small, they are read together with
-//! their headers, in one system call. This module does not interpret the bytes.
+//! A read first needs the batch headers. Small batches are read together with their headers, in one system call. This
+//! module does not interpret the bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use parking_lot::Mutex;
 
 use crate::storage::{StorageFile, read_full};
 
-// Searches start at an index entry, so the wanted batch is rarely further away than this.
+// Searches start at an index entry, so the target batch is rarely further away than this.
 const HEADER_CHUNK: usize = 4 << 10;
-// Size of a read for one header; it also includes the next ones if batches are small.
+// The read size for one header; it also covers the following headers if batches are small.
 const FIRST_CHUNK: usize = 512;
 // Up to this size, copying is as fast as sending from the file, and saves two system calls.
 const SMALL: usize = 32 << 10;
 const BUFFER_LEN: usize = SMALL + HEADER_LEN;
 
-/// A limited number of buffers for small reads.
+/// A bounded pool of buffers for small reads.
 #[derive(Debug)]
 pub struct ReadBuffers {
     kept: Mutex<Vec<Box<[u8]>>>,
@@ -31,12 +31,12 @@ pub struct ReadBuffers {
 }
 
 impl ReadBuffers {
-    /// Starts without buffers; there will be at most `most`.
+    /// Creates an empty pool that grows to at most `max` buffers.
     pub fn new(most: usize) -> Self {
         Self { kept: Mutex::default(), lent: AtomicUsize::new(0), most }
     }
 
-    /// A buffer, unless all are in use.
+    /// Takes a buffer; `None` if all are in use.
     pub fn take(self: &Arc<Self>) -> Option<ReadBuffer> {
         let free = |lent: usize| (lent < self.most).then_some(lent + 1);
         self.lent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free).ok()?;
@@ -66,9 +66,9 @@ impl Drop for ReadBuffer {
     }
 }
 
-/// Bytes of a segment's file from `at` on.
+/// The bytes of a segment file starting at position `at`.
 ///
-/// It is on the stack, so that reading headers needs no allocation.
+/// The window lives on the stack, so reading headers needs no allocation.
 #[derive(Debug)]
 pub(crate) struct Window {
     own: [u8; HEADER_CHUNK],
@@ -88,9 +88,9 @@ impl Default for Window {
 }
 
 impl Window {
-    /// A window in `buffer`, for a read of at most `wanted` bytes of batches.
+    /// A window backed by `buffer`, for a read of at most `read_len` bytes of batches.
     pub(crate) fn new(buffer: ReadBuffer, wanted: usize) -> Self {
-        // The header after the last batch shows that the batch fits.
+        // Include the header after the last batch, which shows that the batch fits.
         let wanted = wanted.saturating_add(HEADER_LEN);
         Self { lent: Some(buffer), wanted, ..Self::default() }
     }
@@ -134,7 +134,7 @@ impl Window {
         bytes.get(..self.len).and_then(|held| held.get(ahead..)).unwrap_or_default()
     }
 
-    /// A range of the last file, if all of it was read into a buffer of [`ReadBuffers`].
+    /// A range of the most recently read file, if all of it is in a buffer from [`ReadBuffers`].
     pub(crate) fn into_bytes(mut self, position: u64, len: usize) -> Option<Bytes> {
         let from = usize::try_from(position.checked_sub(self.at)?).ok()?;
         let until = from.checked_add(len).filter(|until| *until <= self.len)?;
@@ -154,7 +154,7 @@ mod tests {
         let slice = Bytes::from_owner(first).slice(3..7);
         drop(second);
         let again = buffers.take().unwrap();
-        assert!(buffers.take().is_none(), "a slice holds the other");
+        assert!(buffers.take().is_none(), "the slice keeps the first buffer in use");
         drop((slice, again));
         assert_eq!(buffers.kept.lock().len(), 2);
     }

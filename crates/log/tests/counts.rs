@@ -1,4 +1,4 @@
-//! Counts allocations of appends and reads: unlike times, they are the same on every machine.
+//! Counts the allocations of appends and reads. Unlike timings, the counts are the same on every machine.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ static MEMORY: Memory = Memory;
 
 const NOW: WallTime = WallTime::from_millis(1);
 const RECORDS: u64 = 16;
-/// After this many reads every segment was read.
+/// Number of reads after which every segment has been read at least once.
 const FIRST: usize = 100;
 
 #[test]
@@ -37,7 +37,7 @@ fn an_append_allocates_twice_at_most_and_a_read_plan_never() {
             let prepared = config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap();
             log.append(&prepared, LeaderEpoch(0), NOW).unwrap();
         });
-        // A new segment needs allocations for file names; this happens only a few times a day.
+        // Rolling a segment allocates file names; this happens only a few times per day.
         let rolled = log.segment_count() > segments || round == 0;
         assert!(rolled || count <= 2, "append {round}: {count} allocations");
     }

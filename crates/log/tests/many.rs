@@ -1,14 +1,13 @@
-//! Many partitions in one process: unused ones have no open file and need little memory.
+//! Many partitions in one process: idle partitions have no open files and need little memory.
 //!
-//! `OTTLA_CASES=100000 cargo test -p ottla-log --test many -- --nocapture` runs it with 100,000
-//! partitions.
+//! `OTTLA_CASES=100000 cargo test -p ottla-log --test many -- --nocapture` runs it with 100,000 partitions.
 
-#![allow(clippy::print_stderr, reason = "the long run is made for its figures")]
+#![allow(clippy::print_stderr, reason = "the long run prints its measurements")]
 #![allow(
     clippy::disallowed_methods,
-    reason = "counts what this process has open, and reads the clock"
+    reason = "counts this process's open files and reads the clock"
 )]
-#![allow(clippy::disallowed_types, reason = "the same")]
+#![allow(clippy::disallowed_types, reason = "counts this process's open files and reads the clock")]
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,28 +24,29 @@ static MEMORY: Memory = Memory;
 type Log = PartitionLog<FsStorage>;
 
 const NOW: WallTime = WallTime::from_millis(1);
-/// Other open files of the process: standard streams, and files that are kept for reads.
+/// Allowance for the process's other open files: standard streams, and files cached for reads.
 const OPEN_MAX: usize = 100;
-/// Most memory of an idle partition, in bytes.
+/// Maximum memory of an idle partition, in bytes.
 const BYTES_MAX: usize = 1024;
 
-/// More than the files that a process may open by default, or as many as `OTTLA_CASES` says.
+/// Number of partitions: `OTTLA_CASES`, or by default more than the usual open-file limit.
 fn count() -> u32 {
-    u32::try_from(cases(1_100)).expect("a number of partitions")
+    u32::try_from(cases(1_100)).expect("partition count fits in u32")
 }
 
 fn open_files() -> usize {
     std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
-/// Creates or opens the logs one after the other, prints the time, and checks open files and
-/// memory.
+/// Creates or opens the logs one by one, prints the elapsed time, and checks open files and memory.
 fn checked(what: &str, mut one: impl FnMut(TopicPartition) -> Log) -> Vec<Log> {
     let (count, started, mut most) = (count(), Instant::now(), 0);
     let (logs, taken) = Memory::measure(|| {
         let mut logs = Vec::with_capacity(count as usize);
         for index in 0..count {
-            logs.push(one(TopicPartition::parse(&format!("t-{index}")).expect("a partition")));
+            logs.push(one(
+                TopicPartition::parse(&format!("t-{index}")).expect("valid partition name")
+            ));
             if index % 256 == 0 {
                 most = most.max(open_files());
             }
@@ -73,7 +73,7 @@ fn read(logs: &mut [Log]) {
         assert!(log.read(Offset(0), 1000, end, true).expect("reads").len > 0);
         log.release().expect("releases");
     }
-    assert!(open_files() <= OPEN_MAX, "{} open files after reading all", open_files());
+    assert!(open_files() <= OPEN_MAX, "{} open files after reading all logs", open_files());
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn idle_partitions_hold_no_file_and_little_memory() {
     let storage = Arc::new(FsStorage::default());
     let config = Arc::new(LogConfig { retention: None, ..LogConfig::default() });
     let prepared = config.prepare(batch(), AppendOrigin::Client, NOW).unwrap();
-    let mut logs = checked("made and written to", |partition| {
+    let mut logs = checked("created and written to", |partition| {
         let (storage, config) = (storage.clone(), config.clone());
         let start = Offset(0);
         let log = Log::create(storage, folder.path(), partition, None, start, config, NOW);

@@ -1,5 +1,5 @@
 //! Opening a cleanly closed log reads none of its batches, and an open log needs little memory.
-#![allow(clippy::disallowed_methods, reason = "a caller may have threads")]
+#![allow(clippy::disallowed_methods, reason = "the caller of recovery may use threads")]
 
 #[path = "it/common/mod.rs"]
 mod common;
@@ -42,11 +42,11 @@ fn a_clean_start_looks_at_no_batch() {
         found.inject(Fault::on(operation).path_ending(".log").from_then_on());
         let opened = try_open(&found, &config, true, end.0, false);
         assert_eq!(opened.expect("opens").0.end_offset(), end, "{operation:?}");
-        // The fault is effective: if the recovery point does not match, the last batch is read.
+        // Confirm that the fault works: if the recovery point does not match, the last batch is read.
         assert!(try_open(&found, &config, true, 0, false).is_err(), "{operation:?}");
     }
     let (mut log, _) = reopen(&storage, &config, true, end.0);
-    log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5)).expect("goes on");
+    log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5)).expect("appends after opening");
     assert_eq!(values(&mut log).last().map(String::as_str), Some("i"));
 }
 
@@ -55,7 +55,7 @@ fn files_that_changed_since_the_stop_take_no_append() {
     let (storage, config, end) = closed();
     let logs = storage.list(Path::new(DIR)).expect("lists").into_iter();
     let last = logs.filter(|entry| entry.name.ends_with(".log")).max_by_key(|e| e.name.clone());
-    let last = last.expect("a segment");
+    let last = last.expect("segment exists");
     let file = storage.open(&last.path).expect("opens");
     let batch_len = u64::try_from(common::batch(&["a", "x"]).len()).expect("small");
     let spoils: [(&str, u64); 2] = [("cut", last.len - batch_len), ("torn", last.len - 1)];
@@ -67,7 +67,7 @@ fn files_that_changed_since_the_stop_take_no_append() {
         let again = log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5));
         assert!(matches!(again, Err(AppendError::Failed)), "{what}: {again:?}");
     }
-    // Without its last segment the log ends before the recovery point.
+    // With its last segment emptied, the log ends before the recovery point.
     file.set_len(0).expect("cuts");
     let refused = try_open(&storage, &config, true, end.0, false);
     let detail = CorruptDetail::BeforeRecoveryPoint;
@@ -78,7 +78,7 @@ fn files_that_changed_since_the_stop_take_no_append() {
     assert!(log.end_offset() < end);
 }
 
-/// A log with many segments after a crash, whose last batch is incomplete.
+/// A log with many segments and a torn last batch, as after a crash.
 fn torn() -> SimStorage {
     let (storage, mut log) = create(small());
     for number in 0..120_u32 {
@@ -89,7 +89,7 @@ fn torn() -> SimStorage {
     assert!(log.segment_count() > 32, "{}", log.segment_count());
     let active = format!("{:020}.log", log.active_segment_base().0);
     let file = storage.open(&Path::new(DIR).join(active)).expect("opens");
-    let len = file.len().expect("is there");
+    let len = file.len().expect("file length");
     file.set_len(len - 1).expect("cuts");
     (*storage).clone()
 }
@@ -107,7 +107,7 @@ fn threads_change_nothing_about_a_recovery() {
                 }
             });
         },
-        // The recovery runs the checks that the caller has not run.
+        // Recovery runs any checks that the caller has not run.
         |checks| assert!(checks.len() <= 16),
     ];
     let outcomes = runs.map(|run| {
@@ -141,10 +141,11 @@ fn threads_change_nothing_about_a_recovery() {
 #[test]
 fn an_idle_partition_takes_less_than_a_kibibyte() {
     const MANY: usize = 100;
-    let folder = Folder::new("idle").expect("a folder");
+    let folder = Folder::new("idle").expect("temporary directory");
     let storage = Arc::new(FsStorage::default());
     let config = Arc::new(config());
-    let name = |number| TopicPartition::parse(&format!("orders-{number}")).expect("a name");
+    let name =
+        |number| TopicPartition::parse(&format!("orders-{number}")).expect("valid partition name");
     for number in 0..MANY {
         let log = PartitionLog::create(
             storage.clone(),

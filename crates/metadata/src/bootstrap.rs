@@ -1,6 +1,6 @@
-//! The first records of a new cluster, as `kafka-storage format` writes them.
+//! The bootstrap records of a new cluster, as `kafka-storage format` writes them.
 //!
-//! Only creates the records; the quorum writes them to a checkpoint file.
+//! This module only creates the records; the quorum writes them to a checkpoint file.
 
 mod scram;
 
@@ -19,24 +19,24 @@ pub struct Bootstrap {
     extra: Vec<Record>,
 }
 
-/// Why a directory cannot be formatted. The texts are those of Kafka's tool.
+/// Why formatting a directory failed. The messages match those of Kafka's tool.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
-    /// The release and the level of metadata.version were both given.
+    /// Both the release version and the metadata.version level were specified.
     #[error("Use --release-version instead of --feature metadata.version=X to avoid ambiguity.")]
     VersionTwice,
-    /// There is no such level of metadata.version.
-    // Level 31 is not stable, but Kafka 4.3 includes it in this text.
+    /// The metadata.version level is unknown.
+    // Level 31 is not stable, but Kafka 4.3 includes it in this message.
     #[error("No MetadataVersion with feature level {0}. Valid feature levels are from 7 to 31.")]
     NoSuchVersion(i16),
-    /// The level exists, but this server does not offer it yet.
+    /// The level exists, but this server does not support it yet.
     #[error("metadata.version {0} is not yet stable.")]
     NotStable(MetadataVersion),
-    /// There is no such feature.
+    /// The feature is unknown.
     #[error("Unsupported feature: {0}. Supported features are: {1}")]
     NoSuchFeature(String, String),
-    /// The feature cannot have that level.
+    /// The level is invalid for the feature.
     #[error(transparent)]
     Feature(#[from] FeatureError),
     /// A dynamic quorum needs kraft.version 1.
@@ -49,14 +49,14 @@ pub enum BootstrapError {
         "Cannot set kraft.version to {0} unless controller.quorum.voters is empty and one of the flags --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, try using one of --standalone, --initial-controllers, or --no-initial-controllers and removing controller.quorum.voters."
     )]
     KraftTooHigh(i16),
-    /// The records name no metadata.version.
+    /// The records contain no metadata.version.
     #[error("No FeatureLevelRecord for metadata.version was found in the bootstrap metadata")]
     NoVersion,
 }
 
 impl Bootstrap {
-    /// Determines the levels. `chosen` are the levels given by the operator, `release` is the
-    /// release if given, and `dynamic_quorum` is true if the voters are written to the log.
+    /// Determines the feature levels. `chosen` holds the levels that the operator specified, `release` is the release
+    /// version, if any, and `dynamic_quorum` is true if the voter set is stored in the log.
     pub fn new(
         release: Option<MetadataVersion>,
         chosen: &BTreeMap<String, i16>,
@@ -117,13 +117,13 @@ impl Bootstrap {
         self.extra.push(record);
     }
 
-    /// The cluster's first metadata version.
+    /// The cluster's initial metadata version.
     pub fn metadata_version(&self) -> MetadataVersion {
         MetadataVersion::from_level(self.level(METADATA_VERSION))
             .expect("checked when the bootstrap was built")
     }
 
-    /// Level of a feature; 0 when it is off.
+    /// The level of a feature; 0 if it is disabled.
     pub fn level(&self, feature: &str) -> i16 {
         self.levels.get(feature).copied().unwrap_or(0)
     }

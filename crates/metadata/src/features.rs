@@ -1,7 +1,7 @@
-//! Feature levels: the table of `metadata.version` and of the other features (KIP-584, KIP-1022).
+//! Feature levels: the tables for `metadata.version` and the other features (KIP-584, KIP-1022).
 //!
-//! This file has the levels and the dependencies between features. The finalized levels of a
-//! cluster are in the image, and the controller checks updates.
+//! This module defines the levels and the dependencies between features. A cluster's finalized levels are in the image,
+//! and the controller validates updates.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,12 +9,12 @@ use std::fmt;
 /// Name of the feature that sets the record formats and inter-broker protocol versions.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// One row of the table of metadata versions.
+/// One row of the metadata version table.
 struct Row {
     level: i16,
     release: &'static str,
     name: &'static str,
-    /// Whether it changed record formats, so that a downgrade below it could lose data.
+    /// Whether this version changed record formats, so that a downgrade below it could lose data.
     changed: bool,
 }
 
@@ -23,7 +23,7 @@ const fn row(level: i16, release: &'static str, name: &'static str, changed: boo
 }
 
 /// Kafka's `MetadataVersion`, level 7 and up.
-#[rustfmt::skip] // one level a line
+#[rustfmt::skip] // one level per line
 const TABLE: &[Row] = &[
     row(7, "3.3", "3.3-IV3", true),
     row(8, "3.4", "3.4-IV0", true),
@@ -69,8 +69,8 @@ impl MetadataVersion {
         TABLE.iter().any(|row| row.level == level).then_some(Self(level))
     }
 
-    /// Parses a version such as `4.3-IV0`, or a release such as `4.3` or `4.3.1`, which stands for
-    /// its last level.
+    /// Parses a version such as `4.3-IV0`, or a release such as `4.3` or `4.3.1`, which means that release's highest
+    /// level.
     pub fn parse(text: &str) -> Option<Self> {
         if let Some(row) = TABLE.iter().find(|row| row.name == text) {
             return Some(Self(row.level));
@@ -118,7 +118,7 @@ impl MetadataVersion {
         self >= Self(11)
     }
 
-    /// Whether a smaller ISR keeps the leader epoch.
+    /// Whether the leader epoch stays unchanged when the ISR shrinks.
     pub fn keeps_epoch_on_isr_shrink(self) -> bool {
         self >= Self(12)
     }
@@ -153,7 +153,7 @@ impl MetadataVersion {
         self >= Self(30)
     }
 
-    /// Version of the records of broker registrations.
+    /// The RegisterBrokerRecord version to write.
     pub fn register_broker_record(self) -> i16 {
         match self.0 {
             30.. => 4,
@@ -163,7 +163,7 @@ impl MetadataVersion {
         }
     }
 
-    /// Version of the records of partitions and their changes.
+    /// The PartitionRecord and PartitionChangeRecord version to write.
     pub fn partition_record(self) -> i16 {
         match self.0 {
             23.. => 2,
@@ -195,7 +195,7 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// The range for features that a node does not know.
+    /// The range for a feature that a node does not support.
     pub const DISABLED: Self = Self { min: 0, max: 0 };
 
     /// Whether the level is in the range.
@@ -217,7 +217,7 @@ impl fmt::Display for VersionRange {
 /// One level of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureLevel {
-    /// The number.
+    /// The level number.
     pub level: i16,
     /// New clusters with this metadata version or a higher one get this level by default.
     pub since: MetadataVersion,
@@ -274,7 +274,8 @@ impl Feature {
         }
     }
 
-    /// All levels of Kafka 4.3, ascending, and 4.4's `share.version=2`: dead letter queues, which no cluster begins with.
+    /// All levels in Kafka 4.3, ascending, plus 4.4's `share.version=2` (dead-letter queues), which is never the
+    /// default for a new cluster.
     pub fn levels(self) -> &'static [FeatureLevel] {
         const ELR_1: FeatureLevel =
             FeatureLevel { level: 1, since: MetadataVersion(26), needs: &[(METADATA_VERSION, 23)] };
@@ -300,7 +301,7 @@ impl Feature {
         reached.last().map_or(0, |level| level.level)
     }
 
-    /// Checks that the level exists and that its required levels are in `proposed` (name to level).
+    /// Checks that the level exists and that `proposed` (name to level) satisfies its dependencies.
     pub fn check(self, wanted: i16, proposed: &BTreeMap<String, i16>) -> Result<(), FeatureError> {
         let found = self.levels().iter().find(|level| level.level == wanted);
         let Some(found) = found else {
@@ -319,7 +320,7 @@ impl Feature {
     }
 }
 
-/// Why a feature cannot have a level. The texts are those of Kafka's tools.
+/// Why a feature level is invalid. The messages match those of Kafka's tools.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FeatureError {
@@ -355,17 +356,18 @@ pub enum FeatureError {
     },
 }
 
-/// The range that this server supports for every feature, `metadata.version` first.
+/// The range that this server supports for each feature, `metadata.version` first.
 pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
     let metadata = VersionRange { min: MetadataVersion::MINIMUM.0, max: MetadataVersion::LATEST.0 };
     let others = Feature::ALL.iter().map(|feature| (feature.name(), feature.supported()));
     std::iter::once((METADATA_VERSION, metadata)).chain(others)
 }
 
-/// A finalized level that this release does not have.
+/// A finalized feature level that this release does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this release is too {} for the cluster: {feature} is at level {level}, and it supports {supported}; {}",
+    "this release is too {} for the cluster: {feature} is at level {level}, but this release supports \
+     {supported}; {}",
     if *.level < .supported.min { "new" } else { "old" },
     if *.level < .supported.min { "raise the level with the older release first" } else { "start a newer release" }
 )]
@@ -386,7 +388,7 @@ pub fn check_supported(feature: &str, level: i16) -> Result<(), UnsupportedLevel
     }
 }
 
-/// The same as a map, for the registration of a node.
+/// [`supported`] as a map, for node registration.
 pub fn supported_features() -> BTreeMap<String, VersionRange> {
     supported().map(|(name, range)| (name.to_owned(), range)).collect()
 }

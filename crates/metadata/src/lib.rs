@@ -1,17 +1,17 @@
 //! Kafka's metadata records, the cluster image, and the controller.
 //!
-//! There are three layers, without I/O: [`Record`] is an entry of the metadata log;
-//! [`ClusterImage`] is the state of the log, as persistent maps; [`controller::Controller`] handles
-//! requests by writing records, on an image that includes uncommitted changes. There are also
-//! tables of the features and of the first records of a new cluster.
+//! There are three layers, none of which does I/O: [`Record`] is an entry in the metadata log; [`ClusterImage`] is the
+//! state that the log describes, held in persistent maps; [`controller::Controller`] handles requests by writing
+//! records, against an image that includes uncommitted changes. The crate also defines the feature tables and the
+//! bootstrap records of a new cluster.
 //!
-//! The quorum keeps the log and elects the controller. This crate reads no clock, and does not know
-//! the wire format of requests.
+//! The quorum stores the log and elects the controller. This crate reads no clock, and is independent of the wire
+//! format of requests.
 
 #![doc = include_str!("../README.md")]
 #![allow(
     clippy::indexing_slicing,
-    reason = "foreign bytes are read by the codec; indexes here come from this crate's own lists"
+    reason = "untrusted bytes are parsed by the codec; indexes here come from this crate's own lists"
 )]
 
 mod bootstrap;
@@ -32,7 +32,7 @@ pub use image::{
 };
 pub use record::Record;
 
-/// The schema of the messages in [`generated`], for tools that show them as JSON.
+/// The schema of the messages in [`generated`], for tools that print them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/metadata.schema");
-#[allow(deprecated, reason = "for programs that still use it")]
+#[allow(deprecated, reason = "kept for backward compatibility")]
 pub use image::KeptKey;

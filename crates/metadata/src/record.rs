@@ -13,7 +13,7 @@ use crate::generated::MetadataRecord;
 /// The only frame version that exists.
 const FRAME_VERSION: i16 = 1;
 
-/// A metadata record with the version of its encoding. Debug output hides the keys of a user.
+/// A metadata record with its encoding version. Debug output hides SCRAM keys.
 #[derive(Clone, PartialEq)]
 pub struct Record {
     message: MetadataRecord,
@@ -35,12 +35,12 @@ impl fmt::Debug for Record {
 }
 
 impl Record {
-    /// A record in version 0, which is the only one that most records have.
+    /// Creates a record with version 0, the only version of most record types.
     pub fn new(message: impl Into<MetadataRecord>) -> Self {
         Self::versioned(message, 0)
     }
 
-    /// A record in a given version.
+    /// Creates a record with the given version.
     pub fn versioned(message: impl Into<MetadataRecord>, version: i16) -> Self {
         Self { message: message.into(), version }
     }

@@ -1,6 +1,6 @@
 //! Runs scripts of requests, and compares the records and responses with golden files.
 
-#![allow(clippy::unwrap_used, reason = "a script that cannot be read is a broken test")]
+#![allow(clippy::unwrap_used, reason = "an unparsable script fails the test")]
 #![allow(clippy::disallowed_methods, reason = "golden files are read and written")]
 
 mod script;
@@ -72,12 +72,14 @@ fn the_last_replica_in_sync_loses_power() {
 
 /// All three brokers restart uncleanly, and broker 3 was the last leader of every topic.
 ///
-/// - `longer`: broker 1 has all that the intact last leader has, and more. It is elected cleanly.
-/// - `diverged`: broker 1 has a later epoch, but not all records of the last leader, which is elected.
-/// - `power`: the last leader has lost power, so the longest log is elected uncleanly once all have reported.
-/// - `lost`: the last leader has no log, and one broker never reports. There is no leader until the operator asks.
-/// - `late`: the last leader is intact, and leads after waiting for the other live brokers. A stale report is ignored.
-/// - `silent`: only the incomplete replica reports. The operator's election prefers one that does not.
+/// - `longer`: broker 1 has all records of the intact last leader, and more. It is elected cleanly.
+/// - `diverged`: broker 1 has a later epoch, but lacks records of the last leader, so the last leader is elected.
+/// - `power`: the last leader lost power, so the longest log is elected uncleanly once all replicas have reported.
+/// - `lost`: the last leader has no log, and one broker never reports. There is no leader until the operator requests
+///   an election.
+/// - `late`: the last leader is intact, and is elected after waiting for the other live brokers. A stale report is
+///   ignored.
+/// - `silent`: only the incomplete replica reports. The operator's election prefers a replica that has not reported.
 #[test]
 fn the_longest_log_is_elected_when_no_replica_is_eligible() {
     check("longest_log", &run(include_str!("testdata/longest_log.script")));
@@ -115,7 +117,7 @@ fn delegation_tokens() {
     check("tokens", &run(include_str!("testdata/tokens.script")));
 }
 
-/// Kafka 3.4 has neither, and 3.5 no tokens.
+/// Kafka 3.4 supports neither SCRAM credentials nor delegation tokens; 3.5 supports no tokens.
 #[test]
 fn old_clusters_have_no_credentials_and_no_tokens() {
     let script =
@@ -126,8 +128,8 @@ fn old_clusters_have_no_credentials_and_no_tokens() {
     }
 }
 
-/// A cluster of Kafka 3.6 is upgraded: brokers report their directories once the controller can
-/// store them, and no level is raised before every controller has registered its support.
+/// Upgrades a Kafka 3.6 cluster: brokers report their directories once the controller can store them, and no feature
+/// level is raised until every controller has registered its support.
 #[test]
 fn an_old_cluster_is_upgraded() {
     let script = include_str!("testdata/upgrade.script");
@@ -139,12 +141,12 @@ fn leadership_and_commits() {
     check("leadership", &run(include_str!("testdata/leadership.script")));
 }
 
-/// Runs a script; returns it with the results of each line.
+/// Runs a script; returns its lines, each followed by its results.
 fn run(script: &str) -> String {
     run_with(script, &BTreeMap::new())
 }
 
-/// The same, with other feature levels than the defaults.
+/// Like `run`, with non-default feature levels.
 fn run_with(script: &str, levels: &BTreeMap<String, i16>) -> String {
     let mut world = World::new(levels);
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -153,7 +155,7 @@ fn run_with(script: &str, levels: &BTreeMap<String, i16>) -> String {
     world.text
 }
 
-/// Compares with a golden file; `UPDATE_EXPECT=1` writes it.
+/// Compares with a golden file; `UPDATE_EXPECT=1` rewrites it.
 fn check(name: &str, got: &str) {
     let path = format!("{}/tests/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("UPDATE_EXPECT").is_some() {

@@ -1,6 +1,6 @@
-//! Encoding of records, batches and timers, which the scripts do not show.
+//! Record encoding, batching and timers, which the scripts do not cover.
 
-#![allow(clippy::unwrap_used, reason = "what cannot be built is a failed test")]
+#![allow(clippy::unwrap_used, reason = "a setup error fails the test")]
 
 mod script;
 
@@ -101,11 +101,11 @@ fn waiting_requests_share_one_batch() {
     }
     let batches = proposals(&mut controller);
     assert_eq!(batches.len(), 1);
-    assert_eq!(batches[0].values.len(), 9 + 3, "the bootstrap and three quotas");
+    assert_eq!(batches[0].values.len(), 9 + 3, "the bootstrap records and three quota records");
     assert_eq!(batches[0].base_offset, Offset(1));
     assert_eq!(controller.stats().waiting, 3);
     controller.committed(Offset(12));
-    assert_eq!(controller.stats().waiting, 1, "the last one is not committed yet");
+    assert_eq!(controller.stats().waiting, 1, "the last request is not committed yet");
     controller.committed(Offset(13));
     assert_eq!(controller.stats().waiting, 0);
 }
@@ -117,7 +117,11 @@ fn a_refusal_waits_for_what_the_controller_decided_by_itself() {
     controller.committed(end);
     controller.handle_timeout(MonoTime::from_millis(500));
     controller.handle(MonoTime::from_millis(500), Request::UnregisterBroker(NodeId(9)));
-    assert_eq!(controller.stats().waiting, 1, "a new leader may know nothing of that");
+    assert_eq!(
+        controller.stats().waiting,
+        1,
+        "the rejection must wait for the uncommitted no-op record"
+    );
     controller.committed(end.next());
     assert_eq!(controller.stats().waiting, 0);
 }
@@ -147,7 +151,7 @@ fn a_fenced_brokers_partitions_are_split_over_batches() {
     let before = Offset(world.log.len() as u64);
     let batches = proposals(&mut world.controller);
     let sizes: Vec<usize> = batches.iter().map(|batch| batch.values.len()).collect();
-    assert_eq!(sizes, [10_000, 8_001], "every partition, then the broker");
+    assert_eq!(sizes, [10_000, 8_001], "one record per partition, then one for the broker");
     let mut next = before;
     for batch in batches {
         assert_eq!(batch.base_offset, next);
@@ -192,10 +196,14 @@ fn ten_thousand_partitions_are_one_transaction() {
     world.controller.handle(MonoTime::from_millis(2_000), create("a"));
     let batches = proposals(&mut world.controller);
     let sizes: Vec<usize> = batches.iter().map(|batch| batch.values.len()).collect();
-    assert_eq!(sizes, [10_000, 3], "the topic, its partitions, and the transaction's two ends");
+    assert_eq!(
+        sizes,
+        [10_000, 3],
+        "the topic, its partitions, and the transaction's begin and end records"
+    );
     let mut reader = before.clone();
     for batch in &batches {
-        assert!(*reader.stable() == before, "a reader sees a part of it");
+        assert!(*reader.stable() == before, "a reader sees a partial transaction");
         let records: Vec<Record> =
             batch.values.iter().map(|value| Record::decode(value.clone()).unwrap()).collect();
         reader.apply_batch(batch.base_offset, batch.epoch, &records).unwrap();
@@ -244,7 +252,7 @@ fn old_metadata_versions_have_no_transactions() {
     assert!(world.committed.topics().is_empty());
 }
 
-/// A topic of 10,000 partitions.
+/// A request that creates a topic with 10,000 partitions.
 fn create(name: &str) -> Request {
     let topic = NewTopic {
         name: name.to_owned(),
@@ -356,7 +364,7 @@ fn bootstrap_refuses_what_the_format_tool_refuses() {
     assert_eq!(twice, Err(BootstrapError::VersionTwice));
     let dynamic = Bootstrap::new(None, &none, true).unwrap();
     assert_eq!(dynamic.level("kraft.version"), 1);
-    assert_eq!(dynamic.records().len(), 6, "kraft.version is no metadata record");
+    assert_eq!(dynamic.records().len(), 6, "kraft.version has no metadata record");
     let read = Bootstrap::from_records(dynamic.records()).unwrap();
     assert_eq!(read.records(), dynamic.records());
     assert_eq!(Bootstrap::from_records(Vec::new()), Err(BootstrapError::NoVersion));
@@ -398,7 +406,7 @@ heartbeat 1 fence
 fn snapshots_are_due_by_size_and_by_age_of_news() {
     let at = MonoTime::from_millis;
     let mut trigger = SnapshotTrigger::new(100, Some(Duration::from_secs(1)), at(0));
-    assert!(!trigger.is_due(at(5_000)), "there is nothing new");
+    assert!(!trigger.is_due(at(5_000)), "nothing was applied since the last snapshot");
     trigger.applied(99);
     assert!(!trigger.is_due(at(999)));
     assert!(trigger.is_due(at(1_000)));
@@ -408,7 +416,7 @@ fn snapshots_are_due_by_size_and_by_age_of_news() {
     assert!(trigger.is_due(at(1_001)));
 }
 
-/// The response to a request, after everything is committed.
+/// Handles a request, commits everything, and returns the response.
 fn answer(controller: &mut Controller, request: Request) -> Response {
     controller.handle(MonoTime::ZERO, request);
     controller.committed(controller.next_offset().unwrap());

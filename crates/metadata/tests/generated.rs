@@ -1,6 +1,6 @@
-//! The generated code against the schema table: every message in every version.
+//! Tests the generated code against the schema table: every message in every version.
 //!
-//! The golden bytes were written by Kafka, through the tests of crate `conformance`.
+//! Kafka wrote the golden bytes, through the tests of the `conformance` crate.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};
@@ -42,7 +42,7 @@ fn every_message_survives_a_round_trip() {
 
 #[test]
 fn kafkas_bytes_are_ours() {
-    // Kafka 4.4 brought these; the golden bytes are from 4.3.1.
+    // New in Kafka 4.4; the golden bytes are from 4.3.1.
     let absent = ["UnregisterControllerRecord"];
     table().check_golden(include_str!("golden/generated.txt"), &absent);
 }

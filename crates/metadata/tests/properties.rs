@@ -1,6 +1,6 @@
-//! Invariants under random requests, and conversions of images to snapshots and bytes and back.
+//! Invariants under random requests, and round trips of images through snapshots and bytes.
 
-#![allow(clippy::unwrap_used, reason = "what cannot be read back is a failed test")]
+#![allow(clippy::unwrap_used, reason = "a decoding error fails the test")]
 
 mod script;
 
@@ -13,7 +13,7 @@ use ottla_types::*;
 use proptest::prelude::*;
 use script::World;
 
-/// Any line of a script over three brokers and three topics.
+/// Generates a script line for three brokers and three topics.
 fn line() -> impl Strategy<Value = String> {
     let broker = 1u32..4;
     let topic = prop::sample::select(vec!["a", "b.c", "d"]);
@@ -90,7 +90,7 @@ fn check_partition(image: &ClusterImage, name: &str, state: &PartitionState) {
     }
 }
 
-/// Checks that the epochs of a topic only increase while it exists.
+/// Checks that partition and leader epochs never decrease while a topic exists.
 fn check_epochs(old: &ClusterImage, new: &ClusterImage) {
     for (id, topic) in new.topics() {
         let Some(before) = old.topic_by_id(*id) else { continue };
@@ -111,7 +111,7 @@ fn check_epochs(old: &ClusterImage, new: &ClusterImage) {
     }
 }
 
-/// Checks that the delta contains exactly the differences, and leads from one image to the other.
+/// Checks that the delta contains exactly the differences, and that applying it to `old` yields `new`.
 fn check_delta(old: &ClusterImage, new: &ClusterImage) {
     let delta = ImageDelta::between(old, new);
     assert_eq!(delta.is_empty(), old == new);
@@ -187,7 +187,7 @@ proptest! {
         check_snapshot(&world.committed);
     }
 
-    /// Uncommitted changes are dropped when the leadership is lost.
+    /// Uncommitted changes are dropped when leadership is lost.
     #[test]
     fn a_lost_leadership_forgets_what_was_not_committed(
         before in prop::collection::vec(line(), 0..40),
@@ -214,7 +214,7 @@ proptest! {
         check_snapshot(&world.committed);
     }
 
-    /// Damaged bytes cause an error, not a panic.
+    /// Corrupt bytes cause an error, not a panic.
     #[test]
     fn damaged_records_do_not_panic(
         at in any::<prop::sample::Index>(),
@@ -240,8 +240,8 @@ proptest! {
 }
 
 impl World {
-    /// Sends all lines to a controller whose batches are refused; returns the number of responses,
-    /// which must all be refusals.
+    /// Sends all lines to a controller whose batches are never committed, then resigns; returns the number of
+    /// responses.
     fn lose(&mut self, lines: &[String]) -> usize {
         let mut answers = 0;
         let mut drain = |world: &mut Self| {

@@ -1,4 +1,4 @@
-//! Converts series to attributes of MBeans, with the names and values of JMX.
+//! Converts series to MBean attributes, with the same names and values as in JMX.
 
 use std::borrow::Cow;
 
@@ -6,19 +6,19 @@ use crate::definition::{Definition, Shape};
 use crate::instrument::{Distribution, Rates};
 use crate::snapshot::{Reading, Series};
 
-/// Value of an attribute.
+/// The value of an MBean attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Scalar {
-    /// A number without a fraction.
+    /// An integer.
     Whole(i64),
-    /// Any other number.
+    /// A floating-point number.
     Real(f64),
-    /// Text.
+    /// A string.
     Word(Cow<'static, str>),
 }
 
 impl Series {
-    /// The attributes of a series; only one if each attribute of the MBean is a series of its own.
+    /// The MBean attributes of a series. Usually just one if each attribute of the MBean is a separate series.
     pub(crate) fn attributes(&self) -> Vec<(&'static str, Scalar)> {
         let definition = self.definition;
         let only = if definition.is_attribute { definition.name } else { "Value" };
@@ -75,7 +75,7 @@ const PERCENTILES: [&str; 6] = [
 ];
 
 fn distribution(seen: &Distribution, scale: f64) -> Vec<(&'static str, Scalar)> {
-    // Factors such as 0.001 cause rounding errors in the last digits.
+    // Round, because scale factors such as 0.001 introduce floating-point noise.
     let shown = |value: f64| Scalar::Real((value * scale * 1e6).round() / 1e6);
     let mean = if seen.count == 0 { 0.0 } else { seen.sum as f64 / seen.count as f64 };
     let mut all = vec![
@@ -89,7 +89,7 @@ fn distribution(seen: &Distribution, scale: f64) -> Vec<(&'static str, Scalar)> 
     all
 }
 
-/// Formats whole numbers without a fraction, like Java.
+/// Represents integral values as integers, as Java shows them.
 fn number(value: f64) -> Scalar {
     if value.fract() == 0.0 && value.abs() < 2_f64.powi(53) {
         return Scalar::Whole(value as i64);

@@ -1,22 +1,22 @@
-//! The definition of a metric: its object name in Kafka, and the Prometheus name derived from it.
+//! Metric definitions: the Kafka object name and the Prometheus name derived from it.
 //!
-//! Kafka's and this server's are in [`crate::table`]; other programs define their own with the same functions.
-//! Prometheus names follow the rules that Strimzi ships for the JMX exporter, because most dashboards are written for
-//! them.
+//! Kafka's and Ottla's metrics are defined in [`crate::table`]; other programs can define their own with the same
+//! functions. Prometheus names follow Strimzi's rules for the JMX exporter, because most dashboards are written for
+//! those.
 
 use std::{borrow::Cow, iter};
 
-/// One metric family, written as a static with the functions below:
+/// The definition of a metric family. Declare it as a static, using the builder methods:
 ///
 /// ```
 /// use ottla_metrics::{Definition, Registry, Shape, labels};
 ///
 /// labels! {
-///     /// Of one queue.
+///     /// Identifies a mail queue.
 ///     struct Queue { queue: "queue" }
 /// }
 /// static WAITING: Definition =
-///     Definition::new("mailer_waiting_mails", Shape::Gauge).tags(Queue::NAMES).doc("Mails that wait.");
+///     Definition::new("mailer_waiting_mails", Shape::Gauge).tags(Queue::NAMES).doc("Number of queued mails.");
 ///
 /// let registry = Registry::default();
 /// registry.gauge(&WAITING, &Queue { queue: "news" }.pairs()).set(3);
@@ -27,59 +27,58 @@ use std::{borrow::Cow, iter};
 pub struct Definition {
     /// Domain of the object name, such as `kafka.server`.
     pub domain: &'static str,
-    /// Its `type`.
+    /// The `type` property of the object name.
     pub kind: &'static str,
-    /// Its `name`; for registries that have one object for many attributes, the attribute.
+    /// The `name` property of the object name, or the attribute name if `is_attribute` is set.
     pub name: &'static str,
-    /// Whether `name` is an attribute and not part of the object name.
+    /// Whether `name` is an MBean attribute rather than part of the object name.
     pub is_attribute: bool,
-    /// Names of further tags that a series may carry, in the order of the object name.
+    /// Names of the additional tags that a series may have, in object name order.
     pub tags: &'static [&'static str],
-    /// The kind of its series.
+    /// The metric type.
     pub shape: Shape,
-    /// For a counter that is an attribute: the name of the attribute with its events per second.
+    /// For a counter that is an attribute: the name of the attribute that reports its rate per second.
     pub rate: Option<&'static str>,
-    /// Factor from recorded to shown values, such as 0.001 for microseconds shown as
-    /// milliseconds.
+    /// Factor from recorded to reported values, such as 0.001 to report microseconds as milliseconds.
     pub scale: f64,
-    /// Description, one sentence.
+    /// A one-sentence description.
     pub doc: &'static str,
 }
 
-/// The kind of a series.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// Events, counted and as moving rates.
+    /// An event count with moving average rates.
     Meter,
-    /// A number that only grows.
+    /// A monotonically increasing value.
     Counter,
-    /// A number that may rise and fall.
+    /// A value that can go up and down.
     Gauge,
-    /// A share of time from 0 to 1; JMX shows it as a meter.
+    /// A fraction of time, from 0 to 1. JMX exposes it as a meter.
     Share,
     /// A distribution of values.
     Histogram,
     /// A distribution of values, with their rate per second.
     Timer,
-    /// A word; shown as a label of a series whose value is 1.
+    /// A string value, exported as a label on a series whose value is 1.
     State,
 }
 
 impl Definition {
-    /// A metric with this name in Prometheus text; JMX does not show it.
+    /// Defines a metric with this Prometheus name. It is not exposed as an MBean.
     ///
     /// # Panics
-    /// If the name is not legal; for a static, the program does not compile.
+    /// Panics if the name is invalid. In a static, this is a compile error.
     pub const fn new(name: &'static str, shape: Shape) -> Self {
         assert!(
             is_legal(name),
-            "names have letters, digits and underscores, and begin with no digit"
+            "a metric name must consist of letters, digits and underscores, and must not start with a digit"
         );
         Self::of_object("", "", name, shape)
     }
 
-    /// A metric with an object name, such as `my.domain:type=kind,name=name`, from which its name in Prometheus text is
-    /// made.
+    /// Defines a metric with an object name, such as `my.domain:type=kind,name=name`. Its Prometheus name is derived
+    /// from the object name.
     pub const fn of_object(
         domain: &'static str,
         kind: &'static str,
@@ -99,8 +98,7 @@ impl Definition {
         }
     }
 
-    /// Name of the family in Prometheus text. Quantiles of a histogram carry it, its count has
-    /// `_count` appended.
+    /// The Prometheus name of the family. A histogram's quantiles use this name; its count has the suffix `_count`.
     pub fn prometheus_name(&self) -> String {
         if self.domain.is_empty() {
             return self.name.to_owned();
@@ -129,7 +127,7 @@ impl Definition {
         format!("{owner}{domain}_{kind}_{name}").to_lowercase().replace(['-', '.'], "_")
     }
 
-    /// Kafka's object name of a series with these labels; empty for metrics that are not Kafka's.
+    /// The Kafka object name of the series with these labels; empty for metrics that Kafka does not have.
     pub fn object_name(&self, labels: &[(&str, &str)]) -> String {
         if self.domain.is_empty() {
             return String::new();
@@ -140,7 +138,7 @@ impl Definition {
         format!("{}:{}", self.domain, texts.join(","))
     }
 
-    /// Properties of the object name of a series with these labels.
+    /// The object name properties of the series with these labels.
     pub(crate) fn properties<'a>(
         &self,
         labels: impl Iterator<Item = (&'a str, &'a str)>,
@@ -150,42 +148,42 @@ impl Definition {
         iter::once(("type", self.kind.into())).chain(name).chain(labels)
     }
 
-    /// Sets the labels that its series may have: the `NAMES` of a set that [`labels!`](crate::labels) made.
+    /// Sets the allowed label names: the `NAMES` of a label set declared with [`labels!`](crate::labels).
     #[must_use]
     pub const fn tags(mut self, names: &'static [&'static str]) -> Self {
         self.tags = names;
         self
     }
 
-    /// Sets the factor from recorded to shown values.
+    /// Sets the factor from recorded to reported values.
     #[must_use]
     pub const fn scale(mut self, scale: f64) -> Self {
         self.scale = scale;
         self
     }
 
-    /// Sets the description, one sentence.
+    /// Sets the one-sentence description.
     #[must_use]
     pub const fn doc(mut self, doc: &'static str) -> Self {
         self.doc = doc;
         self
     }
 
-    /// Adds an attribute with the events per second, to a counter that is an attribute itself.
+    /// Adds an attribute with the rate per second. Only for counters that are attributes themselves.
     #[must_use]
     pub const fn rate(mut self, attribute: &'static str) -> Self {
         self.rate = Some(attribute);
         self
     }
 
-    /// Makes the name an attribute of the object `domain:type=kind`, which may have others.
+    /// Makes the name an attribute of the MBean `domain:type=kind`, which may have other attributes.
     #[must_use]
     pub const fn attribute(mut self) -> Self {
         self.is_attribute = true;
         self
     }
 
-    /// Sets the kind of its series.
+    /// Sets the metric type.
     #[must_use]
     pub const fn shape(mut self, shape: Shape) -> Self {
         self.shape = shape;
@@ -193,7 +191,7 @@ impl Definition {
     }
 }
 
-/// Whether Prometheus accepts a name.
+/// Whether `name` is a valid Prometheus metric name.
 const fn is_legal(name: &str) -> bool {
     let mut rest = name.as_bytes();
     if matches!(rest, [] | [b'0'..=b'9', ..]) {
@@ -208,7 +206,7 @@ const fn is_legal(name: &str) -> bool {
     true
 }
 
-/// Formats a value for an object name: quoted if it has characters with a special meaning.
+/// Formats a value for an object name, quoting it if it contains special characters.
 fn quoted(value: &str) -> Cow<'_, str> {
     let plain = |char: char| char.is_ascii_alphanumeric() || "-_.% \t".contains(char);
     if value.chars().all(plain) {

@@ -1,4 +1,4 @@
-//! The table as a page of the documentation.
+//! Generates the manual's metrics page from the metric table.
 
 use std::fmt::Write;
 
@@ -14,8 +14,7 @@ pub fn page() -> String {
         // Writing to a String cannot fail.
         let _ = write!(
             out,
-            "\n## {}\n\n| Prometheus name | Labels | Kind | Object name | Meaning |\n\
-             |---|---|---|---|---|\n",
+            "\n## {}\n\n| Prometheus name | Labels | Type | MBean | Description |\n|---|---|---|---|---|\n",
             area.title
         );
         for definition in area.metrics {
@@ -54,34 +53,38 @@ fn object(definition: &Definition) -> String {
 const PREFACE: &str = "\
 # Metrics
 
-<!-- Made from the table in crate ottla-metrics: UPDATE_EXPECT=1 cargo test -p ottla-metrics -->
+<!-- Generated from the table in the ottla-metrics crate: UPDATE_EXPECT=1 cargo test -p ottla-metrics -->
 
-`/metrics` of `ottla.http.listener` serves Prometheus text under the names that Strimzi's rules
-give to Kafka's metrics. A meter is shown as a counter, since queries compute rates themselves; a
-summary has the quantiles 0.5 to 0.999 of the last five to ten minutes and a count; a state is a
-label of a series with the value 1. A series appears when it has its first value.
+Each node serves Prometheus metrics at `/metrics` on `ottla.http.listener`, under the names that Strimzi's JMX exporter rules
+give to Kafka's metrics. A series appears once it has its first value. Besides counters and gauges, there are three types:
 
-`/jolokia/` at the same address answers JMX tools as a Jolokia agent in front of Kafka does, with the same object
-names and attributes ([mbeans.md](mbeans.md) lists what differs), for example `/jolokia/read/kafka.server:type=ReplicaManager,name=LeaderCount`: `read`, `search`,
-`list` and `version`, by GET or POST, one or many. Nothing can be written or executed. Processing parameters such as `maxDepth`,
-`maxCollectionSize` or `ignoreErrors` come with the query or with a request.
+- A **meter** is exported as a counter; compute rates in the query.
+- A **summary** has a count and the quantiles 0.5 to 0.999 over the last five to ten minutes.
+- A **state** is exported as a label on a series whose value is 1.
 
-Strimzi's dashboards for Kafka, KRaft and the exporter work, since Ottla also has the series of Kafka's exporter for consumer lag,
-such as `kafka_consumergroup_lag` and `kafka_broker_info`. Each of these series is shown by only one node.
+For JMX tools, `/jolokia/` on the same listener behaves like a Jolokia agent attached to Kafka, with the same object names and
+attributes ([mbeans.md](mbeans.md) lists the differences). For example: `/jolokia/read/kafka.server:type=ReplicaManager,name=LeaderCount`.
+It supports `read`, `search`, `list` and `version` over GET and POST, including bulk requests; `write` and `exec` are not supported.
+Processing parameters such as `maxDepth`, `maxCollectionSize` and `ignoreErrors` can be set in the query string or per request.
 
-`/metrics/raw` shows the names that the Prometheus JMX exporter gives without rules, such as
-`kafka_server_BrokerTopicMetrics_OneMinuteRate`. If your dashboards use names from a rules file of that exporter,
-start the server with `--metrics-rules FILE`: `/metrics` then has these names.
+Strimzi's Kafka, KRaft and Kafka Exporter dashboards work, because Ottla also exports Kafka Exporter's series for consumer lag,
+such as `kafka_consumergroup_lag` and `kafka_broker_info`. Each of these series is reported by only one node.
 
-Clients can report their own metrics (KIP-714): `kafka-client-metrics --alter --name all --metrics '*'` subscribes to them. The metrics
-of producers and consumers follow the broker's own series, such as `org_apache_kafka_producer_record_send_total`, with
-`client_instance_id`, `client_id`, `client_software_name`, `client_software_version` and the client's address as labels. A
-client that stops reporting disappears after three intervals, but not before a minute.
+`/metrics/raw` uses the names that the Prometheus JMX exporter produces without rules, such as
+`kafka_server_BrokerTopicMetrics_OneMinuteRate`. If your dashboards rely on a JMX exporter rules file,
+start the server with `--metrics-rules FILE`; `/metrics` then uses the names from those rules.
 
-`ottla.otlp.endpoint=http://HOST:4318` sends all metrics to an OpenTelemetry collector, each minute or at the interval
-`ottla.otlp.interval.ms`, and with `ottla.otlp.trace.every=1000` one request in a thousand as a trace.
-`service.instance.id` has the ids of node, cluster and disk, so that nodes of several clusters can be told apart. Without other tools, `ottla top` shows the busiest topics, partitions and clients of a
-node, `ottla client show` what a client uses, and `ottla group history` why a group has rebalanced.
+Clients can push their own metrics (KIP-714). Subscribe to them with `kafka-client-metrics --alter --name all --metrics '*'`. Producer
+and consumer metrics, such as `org_apache_kafka_producer_record_send_total`, are listed after the broker's series and labeled with
+`client_instance_id`, `client_id`, `client_software_name`, `client_software_version` and the client's address. When a
+client stops pushing, its metrics are removed after three push intervals or one minute, whichever is longer.
+
+`ottla.otlp.endpoint=http://HOST:4318` exports all metrics to an OpenTelemetry collector every `ottla.otlp.interval.ms` (one minute
+by default). `ottla.otlp.trace.every=1000` also exports one request in a thousand as a trace.
+`service.instance.id` contains the node, cluster and disk IDs, which distinguishes the nodes of different clusters.
+
+Without a monitoring system, `ottla top` shows a node's busiest topics, partitions and clients, `ottla client show` shows a
+client's usage, and `ottla group history` shows why a group rebalanced.
 ";
 
 #[cfg(test)]
@@ -92,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_page_is_current() {
-        // Set UPDATE_EXPECT=1 to write it.
+        // Set UPDATE_EXPECT=1 to regenerate the page.
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let current = page();
         if std::env::var_os("UPDATE_EXPECT").is_some() {
@@ -102,7 +105,7 @@ mod tests {
         assert!(committed == current, "docs/metrics.md is stale; run with UPDATE_EXPECT=1");
     }
 
-    /// Metrics in the queries of Strimzi's dashboards for Kafka, KRaft and the exporter.
+    /// The metrics queried by Strimzi's Kafka, KRaft and Kafka Exporter dashboards.
     const STRIMZI: &[&str] = &[
         "kafka_cluster_partition_atminisr",
         "kafka_cluster_partition_underminisr",
@@ -152,7 +155,7 @@ mod tests {
         "kafka_topic_partitions",
     ];
 
-    /// A test of the server checks that each metric of the table is recorded.
+    /// A test in the server crate checks that every metric in the table is actually recorded.
     #[test]
     fn strimzis_dashboards_find_their_names() {
         let all = table::ALL.iter().flat_map(|area| area.metrics);

@@ -1,8 +1,7 @@
-//! Instruments for measured code: counters, meters, gauges, histograms.
+//! Instruments for recording metrics: counters, meters, gauges and histograms.
 //!
-//! Recording is one or two relaxed atomic additions; nothing locks, allocates after the first
-//! record, or reads a clock. Rates and windows are only updated when metrics are read, with the time that
-//! the reader passes in.
+//! Recording costs one or two relaxed atomic additions. It does not lock, read a clock, or allocate after the first
+//! value. Rates and windows are updated only when metrics are read, using the time that the reader passes in.
 
 use std::{
     cell::Cell,
@@ -15,7 +14,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A number that only grows.
+/// A monotonically increasing value.
 #[derive(Debug)]
 pub struct Counter {
     cells: Cells,
@@ -33,17 +32,17 @@ enum Cells {
 struct Padded(AtomicU64);
 
 impl Counter {
-    /// A counter of eight bytes, for rarely updated series.
+    /// Creates an eight-byte counter, for rarely updated series.
     pub fn small() -> Self {
         Self { cells: Cells::One(AtomicU64::new(0)) }
     }
 
-    /// A counter with several cells, each for a few threads, for series that every request updates.
+    /// Creates a counter sharded across threads, for series that every request updates.
     pub fn hot() -> Self {
         Self { cells: Cells::Many(Box::default()) }
     }
 
-    /// Adds to it.
+    /// Adds `amount` to the counter.
     pub fn add(&self, amount: u64) {
         match &self.cells {
             Cells::One(cell) => cell,
@@ -52,7 +51,7 @@ impl Counter {
         .fetch_add(amount, Relaxed);
     }
 
-    /// Its value.
+    /// The current value.
     pub fn get(&self) -> u64 {
         match &self.cells {
             Cells::One(cell) => cell.load(Relaxed),
@@ -63,10 +62,10 @@ impl Counter {
     }
 }
 
-/// Number of cells of a hot counter.
+/// Number of shards of a hot counter.
 const SHARDS: usize = 8;
 
-/// The cell of this thread; threads are assigned round-robin.
+/// The current thread's shard; shards are assigned round-robin.
 fn shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
@@ -75,14 +74,14 @@ fn shard() -> usize {
     MINE.with(Cell::get)
 }
 
-/// Events: how many, and how many a second over the last 1, 5 and 15 minutes.
+/// Counts events and tracks their rate per second over the last 1, 5 and 15 minutes.
 #[derive(Debug)]
 pub struct Meter {
     count: Counter,
     rates: MovingRates,
 }
 
-/// Moving averages of something that is counted elsewhere.
+/// Moving average rates for a count that is stored elsewhere.
 #[derive(Debug, Default)]
 pub(crate) struct MovingRates(Mutex<Moving>);
 
@@ -94,21 +93,21 @@ struct Moving {
     per_second: Option<[f64; 3]>,
 }
 
-/// Rates of a meter, in events a second.
+/// The rates of a meter, in events per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
-    /// Since the meter was first read.
+    /// Mean rate since the meter was first read.
     pub mean: f64,
-    /// Over about the last minute.
+    /// One-minute moving average.
     pub one_minute: f64,
-    /// Over about the last five minutes.
+    /// Five-minute moving average.
     pub five_minutes: f64,
-    /// Over about the last fifteen minutes.
+    /// Fifteen-minute moving average.
     pub fifteen_minutes: f64,
 }
 
 impl Meter {
-    /// A meter over this kind of counter.
+    /// Creates a meter backed by this counter.
     pub fn new(count: Counter) -> Self {
         Self { count, rates: MovingRates::default() }
     }
@@ -118,20 +117,20 @@ impl Meter {
         self.count.add(events);
     }
 
-    /// Events so far.
+    /// The total number of events.
     pub fn count(&self) -> u64 {
         self.count.get()
     }
 
-    /// Rates at this time, counted from any fixed moment. Averages move in steps of five seconds,
-    /// as in Kafka; events between two reads count as spread evenly over the time between them.
+    /// The rates at `now`, measured from any fixed origin. As in Kafka, the averages are updated every five seconds.
+    /// Events are assumed to be spread evenly between two reads.
     pub fn rates(&self, now: Duration) -> Rates {
         self.rates.at(now, self.count())
     }
 }
 
 impl MovingRates {
-    /// Rates at this time, for this total number of events.
+    /// The rates at `now`, given the total number of events.
     pub(crate) fn at(&self, now: Duration, count: u64) -> Rates {
         let mut moving = self.0.lock();
         let began = *moving.began.get_or_insert(now);
@@ -164,24 +163,24 @@ impl MovingRates {
 /// Interval at which averages are updated.
 const STEP: Duration = Duration::from_secs(5);
 
-/// A number that may rise and fall.
+/// A value that can go up and down.
 #[derive(Debug, Default)]
 pub struct Gauge {
     value: AtomicI64,
 }
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the value.
     pub fn set(&self, value: i64) {
         self.value.store(value, Relaxed);
     }
 
-    /// Adds a number, which may be negative.
+    /// Adds `amount`, which may be negative.
     pub fn add(&self, amount: i64) {
         self.value.fetch_add(amount, Relaxed);
     }
 
-    /// Its value.
+    /// The current value.
     pub fn get(&self) -> i64 {
         self.value.load(Relaxed)
     }
@@ -189,9 +188,8 @@ impl Gauge {
 
 /// A distribution of values up to 2^40, over the last five to ten minutes.
 ///
-/// Values fall into buckets that are at most 1/16 of their value wide, so a quantile is off by at
-/// most about 3 %. Memory is allocated with the first value: about 2.5 KiB for each of two
-/// windows, of which one is recorded into while the other is kept for reading.
+/// A bucket is at most 1/16 as wide as its values, so the quantile error is at most about 3%. Memory is allocated on
+/// first use: about 2.5 KiB for each of two windows, the active one and the previous one.
 #[derive(Debug, Default)]
 pub struct Histogram {
     windows: [OnceLock<Box<[AtomicU32]>>; 2],
@@ -203,16 +201,16 @@ pub struct Histogram {
     turned: Mutex<Option<Duration>>,
 }
 
-/// A histogram at one moment.
+/// A snapshot of a histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Distribution {
-    /// Values since the start.
+    /// Number of values ever recorded.
     pub count: u64,
-    /// Sum of all values since the start.
+    /// Sum of all values ever recorded.
     pub sum: u64,
-    /// Smallest value since the start.
+    /// Smallest value ever recorded.
     pub min: u64,
-    /// Largest value since the start.
+    /// Largest value ever recorded.
     pub max: u64,
     /// Quantiles of the window, in the order of [`QUANTILES`].
     pub quantiles: [u64; 6],
@@ -220,7 +218,7 @@ pub struct Distribution {
     pub deviation: f64,
 }
 
-/// The quantiles that are shown, as Kafka's attributes 50thPercentile to 999thPercentile.
+/// The reported quantiles, matching Kafka's attributes `50thPercentile` to `999thPercentile`.
 pub const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
 impl Histogram {
@@ -230,7 +228,7 @@ impl Histogram {
         let window = self.windows[active].get_or_init(new_window);
         window[bucket(value)].fetch_add(1, Relaxed);
         self.count.fetch_add(1, Relaxed);
-        // Checked before writing, which is more expensive: most values change neither minimum nor maximum.
+        // Check first, because writes are more expensive and most values change neither the minimum nor the maximum.
         if 0 < value {
             self.sum.fetch_add(value, Relaxed);
         }
@@ -243,17 +241,17 @@ impl Histogram {
         }
     }
 
-    /// Records a time in microseconds.
+    /// Records a duration in microseconds.
     pub fn record_time(&self, time: Duration) {
         self.record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Values so far.
+    /// The number of values ever recorded.
     pub fn count(&self) -> u64 {
         self.count.load(Relaxed)
     }
 
-    /// A snapshot at this time, counted from any fixed moment.
+    /// Takes a snapshot at `now`, measured from any fixed origin.
     pub fn read(&self, now: Duration) -> Distribution {
         self.turn(now);
         let mut counts = vec![0_u64; BUCKETS];
@@ -289,14 +287,14 @@ impl Histogram {
         empty(next);
         self.active.store(next, Relaxed);
         if WINDOW * 2 <= age {
-            // The last reading was so long ago that the other window has expired too.
+            // The last read was so long ago that the other window has expired too.
             empty(1 - next);
         }
         *turned = Some(now);
     }
 }
 
-/// Mean and maximum of rare values over the last 30 to 60 seconds, like Kafka's sampled sensors.
+/// Mean and maximum of infrequent values over the last 30 to 60 seconds, like Kafka's sampled sensors.
 #[derive(Debug, Default)]
 pub struct Recent {
     /// The current sample and the previous one.
@@ -312,7 +310,7 @@ struct Sample {
 }
 
 impl Recent {
-    /// Records a value at this time, counted from any fixed moment.
+    /// Records a value at `now`, measured from any fixed origin.
     pub fn record(&self, now: Duration, value: f64) {
         let mut samples = self.samples.lock();
         turn(&mut samples, now);
@@ -322,7 +320,7 @@ impl Recent {
         filled.max = filled.max.max(value);
     }
 
-    /// Mean and maximum at this time; `None` without values.
+    /// The mean and maximum at `now`; `None` if there are no recent values.
     pub fn read(&self, now: Duration) -> Option<(f64, f64)> {
         let mut samples = self.samples.lock();
         turn(&mut samples, now);
@@ -341,14 +339,14 @@ fn turn(samples: &mut [Sample; 2], now: Duration) {
     }
 }
 
-/// Length of one sample.
+/// Duration of one sample window.
 const SAMPLE: Duration = Duration::from_secs(30);
 
 fn new_window() -> Box<[AtomicU32]> {
     (0..BUCKETS).map(|_| AtomicU32::new(0)).collect()
 }
 
-/// Bucket of a value: exact below 16, then 16 buckets for each power of two.
+/// The bucket index for a value: exact below 16, then 16 buckets per power of two.
 fn bucket(value: u64) -> usize {
     let value = value.min(LARGEST);
     if value < SUB {
@@ -360,7 +358,7 @@ fn bucket(value: u64) -> usize {
     ((u64::from(shift) + 1) * SUB + sub) as usize
 }
 
-/// Middle of a bucket.
+/// The midpoint of a bucket.
 fn middle(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     if bucket < SUB {

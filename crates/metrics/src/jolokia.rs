@@ -1,9 +1,9 @@
-//! Jolokia's protocol for the registry, so that JMX tools can read metrics over HTTP.
+//! Serves the registry through Jolokia's protocol, so that JMX tools can read metrics over HTTP.
 //!
-//! Telegraf, Metricbeat and hawtio read the MBeans of a Java process as JSON over HTTP; here they get those of
-//! Kafka. Responses are those of Jolokia 2.5 in front of Apache Kafka: `read`, `search`, `list` and `version`, alone or
-//! many at once. Writing and operations are not supported. The module does not handle HTTP itself: it gets the path
-//! after `/jolokia/`, or a body.
+//! Telegraf, Metricbeat and hawtio read the MBeans of a Java process as JSON over HTTP; this module gives them Kafka's
+//! MBeans. Responses match those of Jolokia 2.5 attached to Apache Kafka, for single and bulk `read`, `search`, `list`
+//! and `version` requests. `write` and `exec` are not supported. The module does not handle HTTP itself: the caller
+//! passes the path after `/jolokia/`, or the request body.
 
 mod bean;
 mod options;
@@ -19,23 +19,23 @@ use bean::{Bean, Beans};
 use options::Options;
 use request::{Action, Request};
 
-/// A response.
+/// The HTTP response to a Jolokia request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct JolokiaReply {
-    /// HTTP status: also 200 for errors about MBeans, whose status is in the body; 400 for invalid requests.
+    /// HTTP status: 400 for invalid requests, otherwise 200. MBean errors have their status in the body.
     pub status: u16,
     /// Value of the Content-Type header.
     pub content_type: &'static str,
-    /// JSON, or a sentence.
+    /// JSON, or a plain-text error message.
     pub body: String,
 }
 
-/// Answers requests about a registry.
+/// Handles Jolokia requests for a registry.
 #[derive(Clone, Debug)]
 pub struct Jolokia {
-    /// Version of this program.
+    /// The server version to report.
     pub product_version: String,
-    /// Names this process among others.
+    /// Identifies this process to clients.
     pub agent_id: String,
 }
 
@@ -44,10 +44,10 @@ const AGENT: &str = "2.5.0";
 const PROTOCOL: &str = "8.2";
 /// Maximum number of requests in one POST.
 const MOST_REQUESTS: usize = 500;
-/// Maximum size of their responses in bytes, without the last one.
+/// Maximum total size of the responses to one POST, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
-/// An error, as a Java exception.
+/// An error, reported as a Java exception.
 struct Failure {
     kind: &'static str,
     message: String,
@@ -77,8 +77,8 @@ impl Failure {
 }
 
 impl Jolokia {
-    /// Answers a GET for `path`, which is decoded and begins behind `/jolokia/`, with the parameters of its query.
-    /// `now` is counted from any fixed moment, `since_epoch` from 1970.
+    /// Handles a GET. `path` is the decoded path after `/jolokia/`. `now` is measured from any fixed origin,
+    /// `since_epoch` from the Unix epoch.
     pub fn get(
         &self,
         registry: &Registry,
@@ -86,7 +86,7 @@ impl Jolokia {
         path: &str,
         query: &[(String, String)],
     ) -> JolokiaReply {
-        // For proxies that do not forward slashes in a path.
+        // The path may be in the `p` parameter, for proxies that do not preserve slashes.
         let in_query = query.iter().find(|(name, _)| name == "p").filter(|_| path.is_empty());
         let path = in_query.map_or(path, |(_, path)| path);
         let request = Options::default()
@@ -101,7 +101,7 @@ impl Jolokia {
         }
     }
 
-    /// Answers a POST without a query.
+    /// Handles a POST without query parameters.
     pub fn post(
         &self,
         registry: &Registry,
@@ -111,8 +111,8 @@ impl Jolokia {
         self.post_with(registry, now, &[], body)
     }
 
-    /// Answers a POST with one request or an array of requests, which are all answered from the same snapshot. The
-    /// query's parameters apply to each request, unless it overrides them.
+    /// Handles a POST with one request or an array of requests, all served from the same snapshot. Query parameters
+    /// apply to every request that does not override them.
     pub fn post_with(
         &self,
         registry: &Registry,
@@ -129,7 +129,9 @@ impl Jolokia {
         };
         let requests = body.as_array().map_or_else(|| std::slice::from_ref(&body), Vec::as_slice);
         if MOST_REQUESTS < requests.len() {
-            return bad_request(&format!("At most {MOST_REQUESTS} requests go together"));
+            return bad_request(&format!(
+                "A bulk request may contain at most {MOST_REQUESTS} requests"
+            ));
         }
         let beans = Beans::new(registry, now);
         let mut answers = String::new();
@@ -143,7 +145,9 @@ impl Jolokia {
             }
             answers.push_str(&self.answer(&request, &beans, since_epoch).to_string());
             if MOST_BYTES < answers.len() {
-                return bad_request("The answer is too long: ask for less at once");
+                return bad_request(
+                    "The response is too large; split the request into smaller ones",
+                );
             }
         }
         reply(options, if body.is_array() { format!("[{answers}]") } else { answers })
@@ -217,7 +221,7 @@ impl Jolokia {
     }
 }
 
-/// The attributes of an MBean, or for a pattern, of all matching MBeans with any of them.
+/// Reads the attributes of one MBean or, for a pattern, of every matching MBean that has any of them.
 fn read(
     beans: &Beans<'_>,
     name: &Name,
@@ -263,7 +267,7 @@ fn chosen(bean: &Bean, wanted: &[String], ignores_errors: bool) -> Result<Value,
     Ok(Value::Object(found))
 }
 
-/// A part of a value; null if there is none.
+/// The nested value at `path`; null if there is none.
 fn descend(mut value: Value, path: &[String]) -> Value {
     for step in path {
         value = match value {
@@ -274,7 +278,7 @@ fn descend(mut value: Value, path: &[String]) -> Value {
     value
 }
 
-/// The tree of domains, MBeans and their descriptions, down to a depth.
+/// The tree of domains, MBeans and their descriptions, down to the maximum depth.
 fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     let depth = if options.max_depth == 0 { usize::MAX } else { options.max_depth };
     if depth <= path.len().min(2) {
@@ -289,7 +293,8 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     for bean in beans.all() {
         let (domain, properties) = (bean.name.domain(), bean.name.properties(options.canonical));
         match path.first() {
-            // A subtree that is cut off is shown as a number here and as a word above, like in Jolokia's agent.
+            // As in Jolokia's agent, a truncated subtree is the number 1 here, but the string "1" when listing all
+            // domains.
             Some(only) if only == domain => {
                 tree.insert(properties, if depth <= 2 { json!(1) } else { bean.description() });
             }

@@ -1,14 +1,14 @@
-//! The labels of Kafka's metrics: a type for each set, with their names in the order of the object name.
+//! Label sets of Kafka's metrics: one type per set, with the label names in object name order.
 //!
-//! A set may hold any type of value: texts for [`Registry`](crate::Registry), `Arc<str>` for a [`Row`](crate::Row),
-//! `&dyn Display` for a [`LabelTable`](crate::LabelTable).
+//! A set is generic over its value type: `&str` for a [`Registry`](crate::Registry), `Arc<str>` for a
+//! [`Row`](crate::Row), `&dyn Display` for a [`LabelTable`](crate::LabelTable).
 
-/// Makes a type for each set of labels. Its fields are the values; [`NAMES`](crate::label::Topic::NAMES) has the names
-/// for a definition, and [`pairs`](crate::label::Topic::pairs) both, for a series.
+/// Declares a struct for each label set, with one field per label value. [`NAMES`](crate::label::Topic::NAMES) lists
+/// the label names for a definition; [`pairs`](crate::label::Topic::pairs) returns the names and values for a series.
 ///
 /// ```
 /// ottla_metrics::labels! {
-///     /// Of one queue.
+///     /// Identifies a mail queue.
 ///     pub struct Queue { region: "region", queue: "queue-name" }
 /// }
 /// assert_eq!(Queue::NAMES, ["region", "queue-name"]);
@@ -25,12 +25,12 @@ macro_rules! labels {
         }
 
         impl $set<()> {
-            /// The names, in order.
+            /// The label names, in order.
             $visible const NAMES: &'static [&'static str] = &[$($name),+];
         }
 
         impl<V> $set<V> {
-            /// Names and values, in order.
+            /// The label names and values, in order.
             $visible fn pairs(self) -> [(&'static str, V); $set::NAMES.len()] {
                 [$(($name, self.$field)),+]
             }
@@ -39,69 +39,69 @@ macro_rules! labels {
 }
 
 labels! {
-    /// Of a broker, by its id.
+    /// A broker ID.
     pub struct Broker { broker: "broker" }
-    /// Kind of an acknowledgement of a share group's member.
+    /// The acknowledgement type of a share consumer.
     pub struct AckType { kind: "ackType" }
     /// A share group.
     pub struct ShareGroup { group: "group" }
-    /// A partition, as a share group reads it.
+    /// A share-partition.
     pub struct SharePartition { group: "group", topic: "topic", partition: "partition" }
-    /// Of this broker, and where clients reach it.
+    /// This broker's ID and advertised address.
     pub struct BrokerAddress { address: "address", id: "id" }
-    /// Of a client's software.
+    /// A client's software name and version, and the listener and network thread of its connection.
     pub struct ClientSoftware {
         name: "clientSoftwareName",
         version: "clientSoftwareVersion",
         listener: "listener",
         processor: "networkProcessor",
     }
-    /// Of a build.
+    /// The commit ID of the build.
     pub struct Commit { commit: "commit" }
-    /// Of requests that wait.
+    /// The type of a delayed operation.
     pub struct DelayedOperation { operation: "delayedOperation" }
-    /// Of a log directory.
+    /// A log directory.
     pub struct Directory { path: "logDirectory" }
-    /// Of a feature, by the name of its finalized level.
+    /// A finalized feature.
     pub struct Feature { feature: "featureName" }
-    /// Of a feature that this program knows.
+    /// A feature that this node supports.
     pub struct KnownFeature { feature: "feature-name" }
-    /// Of a fetcher or a mover of replicas.
+    /// A replica fetcher, for replication or for moves between log directories.
     pub struct Fetcher { client: "clientId" }
-    /// Of a fetcher and its leader.
+    /// A replica fetcher and the leader it fetches from.
     pub struct FetcherLeader { client: "clientId", host: "brokerHost", port: "brokerPort" }
-    /// Of a partition that a fetcher follows.
+    /// A replica fetcher and one of its partitions.
     pub struct FetcherPartition { client: "clientId", topic: "topic", partition: "partition" }
-    /// Of consumers or followers.
+    /// The source of a fetch: consumer or follower.
     pub struct FetcherType { kind: "fetcherType" }
-    /// Of a group.
+    /// A group.
     pub struct Group { group: "consumergroup" }
-    /// Of a group's offset in a partition.
+    /// A group and a partition.
     pub struct GroupPartition { group: "consumergroup", topic: "topic", partition: "partition" }
-    /// Of a group's offsets in a topic.
+    /// A group and a topic.
     pub struct GroupTopic { group: "consumergroup", topic: "topic" }
-    /// Of a listener and its network thread.
+    /// A listener and a network thread.
     pub struct Listener { listener: "listener", processor: "networkProcessor" }
-    /// Of a listener.
+    /// A listener.
     pub struct ListenerName { listener: "listener" }
-    /// Of a partition.
+    /// A partition.
     pub struct Partition { topic: "topic", partition: "partition" }
-    /// Of a network thread.
+    /// A network thread.
     pub struct Processor { processor: "networkProcessor" }
-    /// Of a group protocol.
+    /// A group protocol.
     pub struct Protocol { protocol: "protocol" }
-    /// Of the clients that a quota is for.
+    /// A quota entity: user and client ID.
     pub struct Quota { user: "user", client: "client-id" }
-    /// Of a quota and what it limits.
+    /// A quota entity and the resource that the quota limits.
     pub struct QuotaLimit { resource: "resource", user: "user", client: "clientId" }
-    /// Of requests of one name.
+    /// A request type.
     pub struct Request { request: "request" }
-    /// Of requests of one name with the same error.
+    /// A request type and an error code.
     pub struct RequestError { request: "request", error: "error" }
-    /// Of requests of one name and version.
+    /// A request type and an API version.
     pub struct RequestVersion { request: "request", version: "version" }
-    /// Of what is in one state.
+    /// A state, such as that of a group or a coordinator partition.
     pub struct State { state: "state" }
-    /// Of a topic.
+    /// A topic.
     pub struct Topic { topic: "topic" }
 }

@@ -1,9 +1,9 @@
-//! Metrics with Kafka's names, whose recording costs an atomic addition.
+//! Kafka-compatible metrics that cost one atomic addition to record.
 //!
-//! A [`Registry`] is a value: measured code gets an instrument from it once and keeps the
-//! handle; readers pass in the time. [`table`] has the name, unit and meaning of every
-//! metric of Kafka and of this server, [`label`] the sets of their labels, and [`Definition`] makes others;
-//! [`TopicMetrics`] and [`RequestMetrics`] bundle metrics that are recorded together.
+//! A [`Registry`] is an ordinary value, not a global. Instrumented code gets an instrument from it once and keeps the
+//! handle; readers pass in the current time. [`table`] defines the name, unit and description of every Kafka and Ottla
+//! metric, [`label`] defines their label sets, and [`Definition`] lets you define more. [`TopicMetrics`] and
+//! [`RequestMetrics`] bundle metrics that are recorded together.
 //!
 //! The crate reads no clock, opens no socket and does not depend on the broker.
 
@@ -12,8 +12,8 @@
     clippy::indexing_slicing,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "indexes are bucket numbers, enum values and places in a text that was measured, and \
-              rates are floating point on purpose"
+    reason = "indexes are bucket numbers, enum discriminants and known string positions, and rates are deliberately \
+         floating point"
 )]
 
 mod attribute;

@@ -1,18 +1,19 @@
 //! Object names and patterns, with the rules of `javax.management.ObjectName`.
 
-/// `domain:key=value,...`; the domain and values may have wildcards, and `*` may stand for further properties.
+/// `domain:key=value,...`. The domain and the values may contain wildcards, and a `*` property matches any additional
+/// properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Name {
     domain: String,
-    /// As given; values keep their quotes.
+    /// In their original order; values keep their quotes.
     properties: Vec<(String, String)>,
-    /// Whether there may be more properties.
+    /// Whether the name has a `*` property, which matches any additional properties.
     open: bool,
 }
 
 impl Name {
     /// # Errors
-    /// A sentence that describes the error.
+    /// Returns a message if the name is malformed.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (domain, rest) = text.split_once(':').ok_or("Domain part must be specified")?;
         let mut name = Self { domain: domain.to_owned(), properties: Vec::new(), open: false };
@@ -36,7 +37,7 @@ impl Name {
         self.open || wild(&self.domain) || self.properties.iter().any(|(_, value)| wild(value))
     }
 
-    /// Whether another name, which is not a pattern, matches; the order of properties does not matter.
+    /// Whether `other`, which must not be a pattern, matches this name. Property order is ignored.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         let same = self.properties.len() == other.properties.len();
         (same || (self.open && self.properties.len() < other.properties.len()))
@@ -61,13 +62,13 @@ impl Name {
         parts.join(",")
     }
 
-    /// The name in Jolokia's responses: patterns are in canonical order.
+    /// The name as shown in Jolokia's responses, where patterns are in canonical order.
     pub(crate) fn text(&self) -> String {
         format!("{}:{}", self.domain, self.properties(self.is_pattern()))
     }
 }
 
-/// Splits a text at commas outside of quotes.
+/// Splits a string at commas outside quotes.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
     let parts = text.split(move |char| {
@@ -89,7 +90,8 @@ enum Piece {
     Is(char),
 }
 
-/// Parses a pattern. A backslash escapes the next character; object names keep their backslashes.
+/// Tokenizes a pattern. A backslash escapes the next character and is kept, because object names keep their
+/// backslashes.
 fn pieces(pattern: &str) -> Vec<Piece> {
     let mut escaped = false;
     let piece = |char| {
@@ -107,7 +109,7 @@ fn pieces(pattern: &str) -> Vec<Piece> {
 fn fits(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pieces(pattern), text.chars().collect::<Vec<_>>());
     let (mut at, mut seen) = (0, 0);
-    // Position to continue from if the last star must match one more character.
+    // Backtracking point: where to resume if the last `*` has to match one more character.
     let mut again = None;
     while seen < text.len() {
         match (pattern.get(at), again) {

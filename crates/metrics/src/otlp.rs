@@ -1,7 +1,7 @@
-//! OpenTelemetry metrics: reads those that clients report (KIP-714) and shows them as Prometheus text, and writes those
-//! of the registry for a collector.
+//! OpenTelemetry metrics: decodes client metrics (KIP-714) and renders them as Prometheus text, and encodes the
+//! registry's metrics for a collector.
 //!
-//! Clients send only numbers; of histograms only sum and count are read.
+//! Clients send only plain numbers; for histograms, only the sum and count are read.
 
 mod messages;
 mod said;
@@ -21,50 +21,50 @@ pub use said::collector_said;
 pub use spans::{Span, write_spans};
 pub use write::{write_otlp, write_otlp_parts, write_points};
 
-/// A value that a client has reported.
+/// A data point reported by a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Point {
-    /// Name as Prometheus has it, such as `org_apache_kafka_producer_record_send_total`.
+    /// The Prometheus name, such as `org_apache_kafka_producer_record_send_total`.
     pub name: String,
-    /// Whether it only grows.
+    /// Whether the value is monotonically increasing.
     pub is_counter: bool,
-    /// Names and values, each name once and in order.
+    /// Label values by name.
     pub labels: BTreeMap<String, String>,
-    /// The number.
+    /// The reported value.
     pub value: f64,
 }
 
 impl Point {
-    /// Approximate memory that it takes, in bytes.
+    /// Approximate memory usage in bytes.
     pub fn size(&self) -> usize {
         let labels = self.labels.iter().map(|(name, value)| LABEL + name.len() + value.len());
         size_of::<Self>() + self.name.len() + labels.sum::<usize>()
     }
 }
 
-/// Memory of a label without its texts.
+/// Memory usage of a label, excluding the contents of its strings.
 const LABEL: usize = 2 * size_of::<String>();
 
-/// Why a client's report is refused.
+/// The reason for rejecting a client's metrics push.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum OtlpError {
-    /// The bytes are not OpenTelemetry metrics.
-    #[error("no OpenTelemetry metrics")]
+    /// The payload is not a valid OpenTelemetry metrics message.
+    #[error("invalid OpenTelemetry metrics payload")]
     Unreadable(#[from] prost::DecodeError),
-    /// Its points would take too much memory: each one repeats the attributes of its resource.
-    #[error("more than {limit} bytes of points")]
+    /// The decoded points would use too much memory. Each point repeats the attributes of its resource.
+    #[error("the decoded data points exceed the limit of {limit} bytes")]
     TooLarge {
-        /// Most bytes.
+        /// The limit in bytes.
         limit: usize,
     },
 }
 
-/// Reads the metrics of one push; its points take at most `limit` bytes.
+/// Decodes the metrics of one push. The returned points use at most `limit` bytes.
 ///
-/// Decoding temporarily takes up to about a hundred times the input's size, so limit the input.
+/// Decoding temporarily uses up to about a hundred times the input size, so callers must limit the input.
 ///
 /// # Errors
-/// The bytes are invalid, or the points exceed the limit.
+/// Fails if the payload is invalid or the points exceed the limit.
 pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
     let mut points = Vec::new();
     let mut size = 0;
@@ -104,8 +104,8 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
     Ok(points)
 }
 
-/// Renders the metrics of clients; the labels of a client are added to those of its points. The text has no end marker,
-/// so that the output of [`Format::render`] may follow.
+/// Renders client metrics, adding each client's labels to its points. The text has no end marker, so that the output of
+/// [`Format::render`] can follow it.
 pub fn render_points<'a>(
     format: Format,
     clients: impl IntoIterator<Item = (&'a [(&'static str, String)], &'a [Point])>,
@@ -130,14 +130,14 @@ pub fn render_points<'a>(
     text.take()
 }
 
-/// The series with the same name.
+/// All series that share a name.
 struct Family {
     is_counter: bool,
-    /// Labels and value of each.
+    /// The labels and value of each series.
     series: Vec<(String, f64)>,
 }
 
-/// Letters, digits and underscores.
+/// Converts a name to letters, digits and underscores, without a leading digit.
 fn prometheus_word(text: &str) -> String {
     let fits = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
     let word: String = text.chars().map(fits).collect();
@@ -155,7 +155,7 @@ impl NumberPoint {
 }
 
 impl KeyValue {
-    /// The value as a label; `None` for lists and maps.
+    /// The attribute as a label; `None` for lists and maps.
     fn label(&self) -> Option<(String, String)> {
         let text = match self.value.as_ref()?.value.as_ref()? {
             Plain::Text(text) => text.clone(),
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_push_is_shown_as_prometheus_text() {
-        let points = read_otlp(&pushed(), 1 << 20).expect("is whole");
+        let points = read_otlp(&pushed(), 1 << 20).expect("the payload is valid");
         let client = [("client_id", "me".to_owned())];
         assert_eq!(
             render_points(Format::Prometheus, [(&client[..], &points[..])]),

@@ -1,7 +1,7 @@
-//! Text for Prometheus with Strimzi's names.
+//! Renders metrics in the Prometheus text format, under Strimzi's names.
 //!
-//! Meters show their count as `_total`, histograms their quantiles and `_count`, states a label
-//! with the value 1. Rates are computed by queries.
+//! A meter is exported as a `_total` counter, a histogram as quantiles and `_count`, and a state as a label on a series
+//! with the value 1. Rates are left to queries.
 
 use std::{ptr, time::Duration, vec};
 
@@ -13,21 +13,21 @@ use crate::{
     text::{Format, Kind, Text, labels},
 };
 
-/// Value of the Content-Type header that goes with the text of [`render`].
+/// The Content-Type header value for the output of [`render`].
 pub const CONTENT_TYPE: &str = Format::Prometheus.content_type();
 
-/// Renders everything at this time, counted from any fixed moment, as Prometheus text.
+/// Renders all metrics as Prometheus text. `now` is measured from any fixed origin.
 pub fn render(registry: &Registry, now: Duration) -> String {
     Format::Prometheus.render(registry, now)
 }
 
 impl Format {
-    /// Renders everything at this time, counted from any fixed moment.
+    /// Renders all metrics in this format. `now` is measured from any fixed origin.
     pub fn render(self, registry: &Registry, now: Duration) -> String {
         self.pieces(registry, now).collect()
     }
 
-    /// Like [`render`](Self::render), in pieces of about 64 KiB, since the text is long with many partitions.
+    /// Like [`render`](Self::render), but in chunks of about 64 KiB, because the output is large with many partitions.
     pub fn pieces(self, registry: &Registry, now: Duration) -> Pieces {
         Pieces {
             families: registry.families(now),
@@ -37,18 +37,18 @@ impl Format {
     }
 }
 
-/// The text of a snapshot, in pieces that are rendered on demand.
+/// An iterator that lazily renders a snapshot in chunks.
 #[derive(Debug)]
 pub struct Pieces {
     families: vec::IntoIter<Family>,
     current: Option<Family>,
-    /// None once everything is written.
+    /// `None` once everything has been rendered.
     writer: Option<Writer>,
 }
 
-/// Bytes of a piece, about.
+/// Target chunk size in bytes.
 const PIECE: usize = 64 << 10;
-/// Additional capacity for the last series of a piece, with the header of its family.
+/// Extra capacity for the last series of a chunk and its family header.
 const LINE: usize = 1 << 10;
 
 impl Iterator for Pieces {
@@ -69,18 +69,18 @@ impl Iterator for Pieces {
     }
 }
 
-/// Writes series, of which those of a family follow each other.
+/// Writes series. Series of the same family must be adjacent.
 pub(crate) fn write<'a>(text: Text, all: impl IntoIterator<Item = &'a Series>) -> Text {
     let mut writer = Writer::new(text);
     all.into_iter().for_each(|series| writer.add(series));
     writer.text
 }
 
-/// Puts a head before each family.
+/// Writes series, with a header before each family.
 #[derive(Debug)]
 struct Writer {
     text: Text,
-    /// The last one, and its name.
+    /// The current family and its Prometheus name.
     family: Option<(&'static Definition, String)>,
 }
 
@@ -89,7 +89,7 @@ impl Writer {
         Self { text, family: None }
     }
 
-    /// Writes until a piece is full, and answers what is left then.
+    /// Writes series until the chunk is full. Returns the rest of the family in that case.
     fn add_some(&mut self, mut family: Family) -> Option<Family> {
         match &mut family {
             Family::Series(all) => {
@@ -118,7 +118,7 @@ impl Writer {
         body(text, name, series);
     }
 
-    /// Where to write series of this family, and under which name.
+    /// Writes the family's header unless it is the current family. Returns the output and the family's name.
     fn begin(&mut self, definition: &'static Definition) -> (&mut Text, &str) {
         let known = self.family.take().filter(|(last, _)| ptr::eq(*last, definition));
         let (_, name) = self.family.insert(known.unwrap_or_else(|| {
@@ -298,7 +298,11 @@ ottla_metrics_dropped_series_total 0
         partitions.store(1, Ordering::Relaxed);
         assert_eq!(lines("kafka_log_log_size{"), 1);
         partitions.store(0, Ordering::Relaxed);
-        assert_eq!(lines("# TYPE kafka_log_log_size"), 0, "a family without series has no head");
+        assert_eq!(
+            lines("# TYPE kafka_log_log_size"),
+            0,
+            "a family without series must have no header"
+        );
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The registry: which series exist, and what they show now.
+//! The registry of all series and their current values.
 //!
-//! A value that is handed around, not a global. Code that measures asks for a series once and
-//! keeps the handle. Reading copies handles out under a short lock and works on the copies, so a
-//! slow reader blocks no writer.
+//! The registry is passed around as a value; it is not a global. Instrumented code looks up a series once and keeps the
+//! handle. A reader copies the handles under a short lock and works on the copies, so a slow reader does not block
+//! writers.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration, vec};
 
@@ -15,7 +15,7 @@ use crate::{
     table,
 };
 
-/// Which series exist. Clones share them.
+/// A set of metric series. Clones share the same series.
 #[derive(Clone)]
 pub struct Registry {
     shared: Arc<Shared>,
@@ -36,7 +36,7 @@ struct Family {
 #[derive(Clone)]
 struct Slot {
     instrument: Instrument,
-    /// For definitions that show a rate beside the instrument's own value.
+    /// Set for definitions that report a rate in addition to the instrument's value.
     moving: Option<Arc<MovingRates>>,
 }
 
@@ -68,15 +68,15 @@ impl fmt::Debug for Registry {
 }
 
 impl Default for Registry {
-    /// A registry whose families have at most 20,000 series each.
+    /// Creates a registry with at most 20,000 series per family.
     fn default() -> Self {
         Self::new(20_000)
     }
 }
 
 impl Registry {
-    /// A registry whose families have at most this many series each. A series beyond that works
-    /// for its holder but is not shown; `ottla_metrics_dropped_series_total` counts them.
+    /// Creates a registry with at most `series_max` series per family. Additional series can be recorded into but are
+    /// not exported; `ottla_metrics_dropped_series_total` counts them.
     pub fn new(series_max: usize) -> Self {
         let dropped = Arc::new(Counter::small());
         let shared = Shared {
@@ -90,7 +90,7 @@ impl Registry {
         registry
     }
 
-    /// The meter with these labels; a new one when there is none.
+    /// Returns the meter with these labels, creating it if necessary.
     pub fn meter(
         &self,
         definition: &'static Definition,
@@ -98,17 +98,17 @@ impl Registry {
     ) -> Arc<Meter> {
         assert_eq!(definition.shape, Shape::Meter, "{} is not a meter", definition.name);
         let made = || {
-            // A series without labels covers the whole node, so every request touches it.
+            // A series without labels covers the whole node, so every request updates it.
             let count = if labels.is_empty() { Counter::hot() } else { Counter::small() };
             Instrument::Meter(Arc::new(Meter::new(count)))
         };
         match self.get_or_put(definition, labels, made) {
             Instrument::Meter(meter) => meter,
-            _ => unreachable!("a meter family holds meters"),
+            _ => unreachable!("a meter family contains only meters"),
         }
     }
 
-    /// The counter with these labels; a new one when there is none.
+    /// Returns the counter with these labels, creating it if necessary.
     pub fn counter(
         &self,
         definition: &'static Definition,
@@ -118,12 +118,12 @@ impl Registry {
         let made = || Instrument::Counter(Arc::new(Counter::small()));
         match self.get_or_put(definition, labels, made) {
             Instrument::Counter(counter) => counter,
-            // The series is computed, so the counter that the caller gets is not shown.
+            // The series is computed, so return a detached counter that is not exported.
             _ => Arc::new(Counter::small()),
         }
     }
 
-    /// The gauge with these labels; a new one when there is none.
+    /// Returns the gauge with these labels, creating it if necessary.
     pub fn gauge(
         &self,
         definition: &'static Definition,
@@ -133,12 +133,12 @@ impl Registry {
         let made = || Instrument::Gauge(Arc::new(Gauge::default()));
         match self.get_or_put(definition, labels, made) {
             Instrument::Gauge(gauge) => gauge,
-            // The series is computed, so the gauge that the caller gets is not shown.
+            // The series is computed, so return a detached gauge that is not exported.
             _ => Arc::new(Gauge::default()),
         }
     }
 
-    /// The histogram with these labels; a new one when there is none.
+    /// Returns the histogram with these labels, creating it if necessary.
     pub fn histogram(
         &self,
         definition: &'static Definition,
@@ -149,12 +149,12 @@ impl Registry {
         let made = || Instrument::Histogram(Arc::new(Histogram::default()));
         match self.get_or_put(definition, labels, made) {
             Instrument::Histogram(histogram) => histogram,
-            _ => unreachable!("a histogram family holds histograms"),
+            _ => unreachable!("a histogram family contains only histograms"),
         }
     }
 
-    /// Shows a gauge or counter that is computed when metrics are read. It replaces a series with
-    /// the same labels. It must not call the registry's writers.
+    /// Registers a gauge or counter that is computed when metrics are read, replacing any series with the same labels.
+    /// `compute` must not modify the registry.
     pub fn computed(
         &self,
         definition: &'static Definition,
@@ -162,12 +162,12 @@ impl Registry {
         compute: impl Fn() -> f64 + Send + Sync + 'static,
     ) {
         let fits = matches!(definition.shape, Shape::Gauge | Shape::Share | Shape::Counter);
-        assert!(fits, "{} is neither gauge nor counter", definition.name);
+        assert!(fits, "{} is not a gauge or a counter", definition.name);
         self.put(definition, labels, Instrument::Computed(Arc::new(compute)));
     }
 
-    /// Shows a state that is computed when metrics are read. It replaces a series with the same
-    /// labels. It must not call the registry's writers.
+    /// Registers a state that is computed when metrics are read, replacing any series with the same labels. `compute`
+    /// must not modify the registry.
     pub fn state(
         &self,
         definition: &'static Definition,
@@ -178,9 +178,8 @@ impl Registry {
         self.put(definition, labels, Instrument::State(Arc::new(word)));
     }
 
-    /// Shows gauges of objects that come and go, such as partitions. They are computed when
-    /// metrics are read, and cost nothing in between; there is one for each row. `read` must not call
-    /// the registry's writers.
+    /// Registers gauges for a changing set of objects, such as partitions, with one series per row and definition. They
+    /// are computed when metrics are read and cost nothing in between. `read` must not modify the registry.
     pub fn listed(
         &self,
         definitions: &[&'static Definition],
@@ -207,13 +206,12 @@ impl Registry {
         families.retain(|_, family| !family.series.is_empty());
     }
 
-    /// Everything at this time, counted from any fixed moment; families in the order of their
-    /// Prometheus names.
+    /// Reads all series, with families sorted by Prometheus name. `now` is measured from any fixed origin.
     pub fn read(&self, now: Duration) -> impl Iterator<Item = Series> + use<> {
         self.families(now).flatten()
     }
 
-    /// Like [`read`](Self::read), by family.
+    /// Like [`read`](Self::read), but grouped by family.
     pub(crate) fn families(&self, now: Duration) -> vec::IntoIter<snapshot::Family> {
         let copied: Vec<Copied> = {
             let families = self.shared.families.read();
@@ -298,7 +296,7 @@ impl Registry {
     }
 }
 
-/// The labels in the order of the definition, so that one series is not taken for two.
+/// Copies the labels in the definition's order, so that the caller's order cannot create duplicate series.
 fn owned(definition: &Definition, labels: &[(&'static str, &str)]) -> Labels {
     for (tag, _) in labels {
         let known = definition.tags.contains(tag);

@@ -1,4 +1,4 @@
-//! Metrics of requests, by the name of the request.
+//! Request metrics, by request type.
 
 use std::{
     collections::BTreeMap,
@@ -18,37 +18,37 @@ use crate::{
 /// Durations of the phases of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Phases {
-    /// Queueing, from the arrival to the start of processing.
+    /// Queue time, from arrival to the start of processing.
     pub queue: Duration,
-    /// Work in this node.
+    /// Processing time on this node.
     pub local: Duration,
-    /// Waiting for data or other nodes.
+    /// Time spent waiting for data or for other nodes.
     pub remote: Duration,
-    /// How long the client is throttled by quotas afterwards.
+    /// Quota throttle time after the response.
     pub throttle: Duration,
 }
 
 impl Phases {
-    /// From the arrival to the answer.
+    /// Total time from arrival to response.
     pub fn total(&self) -> Duration {
         self.queue + self.local + self.remote
     }
 }
 
-/// Metrics of all requests.
+/// Metrics for all request types.
 #[derive(Debug)]
 pub struct RequestMetrics {
     registry: Registry,
     by_name: RwLock<BTreeMap<&'static str, Arc<OneRequest>>>,
 }
 
-/// Metrics of requests of one name.
+/// Metrics for one request type.
 #[derive(Debug)]
 pub struct OneRequest {
     registry: Registry,
     name: &'static str,
     versions: [OnceLock<Arc<Meter>>; VERSIONS],
-    /// Responses without an error: nearly all.
+    /// Counts responses without an error, the common case.
     successes: OnceLock<Arc<Meter>>,
     errors: RwLock<BTreeMap<&'static str, Arc<Meter>>>,
     total: Arc<Histogram>,
@@ -59,20 +59,20 @@ pub struct OneRequest {
     bytes: Arc<Histogram>,
 }
 
-/// Kafka's name of no error.
+/// Kafka's error name for success.
 const SUCCESS: &str = "NONE";
 
-/// Number of versions with a series of their own; higher versions share the last one.
+/// Number of API versions with their own series; higher versions share the last series.
 const VERSIONS: usize = 32;
 
 impl RequestMetrics {
-    /// Metrics in this registry.
+    /// Creates request metrics in this registry.
     pub fn new(registry: &Registry) -> Self {
         Self { registry: registry.clone(), by_name: RwLock::default() }
     }
 
-    /// Metrics of requests of this name, such as `Produce`, `FetchConsumer` or `FetchFollower`.
-    /// Keep it where requests of one name are answered.
+    /// The metrics for a request type, such as `Produce`, `FetchConsumer` or `FetchFollower`. Handlers should keep the
+    /// returned handle.
     pub fn of(&self, name: &'static str) -> Arc<OneRequest> {
         if let Some(found) = self.by_name.read().get(name) {
             return found.clone();
@@ -101,7 +101,7 @@ impl OneRequest {
         }
     }
 
-    /// Records an answered request.
+    /// Records a completed request.
     pub fn answered(&self, version: i16, bytes: u64, phases: &Phases) {
         let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         let meter = self.versions[at].get_or_init(|| {
@@ -117,7 +117,7 @@ impl OneRequest {
         self.throttle.record_time(phases.throttle);
     }
 
-    /// Records the errors of a response by Kafka's name of the error, `NONE` for success.
+    /// Records the errors in a response under Kafka's error name, `NONE` for success.
     pub fn errors(&self, error: &'static str, count: u64) {
         let fresh = || {
             let labels = label::RequestError { request: self.name, error };

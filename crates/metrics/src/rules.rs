@@ -1,7 +1,7 @@
-//! Metrics by the rules of Prometheus' jmx_exporter, for dashboards that use names from such rules.
+//! Applies Prometheus jmx_exporter rules, for dashboards that depend on the names they produce.
 //!
-//! Reads a configuration file of jmx_exporter 1.x, and renders the same metrics as it would for Kafka's MBeans. Not
-//! supported are MBeans of the Java runtime, and keys for the exporter's own connections.
+//! Reads a jmx_exporter 1.x configuration file and renders the same metrics that the exporter would for Kafka's MBeans.
+//! JVM MBeans and the exporter's connection settings are not supported.
 
 mod config;
 mod customizer;
@@ -23,25 +23,26 @@ use config::{Config, RuleConfig};
 use customizer::{Added, Customizer, Extra};
 use rule::{Rule, Sample, Verdict};
 
-/// Rules of a jmx_exporter configuration file, by which MBeans become metrics.
+/// The rules of a jmx_exporter configuration file, which map MBeans to metrics.
 ///
-/// The default has none, and gives names such as `kafka_log_Log_Value{name="Size",partition="0",topic="orders"}`.
+/// The default has no rules, and produces names such as
+/// `kafka_log_Log_Value{name="Size",partition="0",topic="orders"}`.
 #[derive(Debug)]
 pub struct MetricsRules {
     rules: Vec<Rule>,
     customizers: Vec<Customizer>,
     shown: Filter,
     ignored: Vec<String>,
-    /// Results of the rules for the series of the last reading.
+    /// Cached rule results for the series of the previous scrape.
     known: Mutex<HashMap<String, Vec<Outcome>>>,
 }
 
-/// Why a configuration is invalid.
+/// An error in a jmx_exporter configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RulesError {
-    /// It is not YAML, or a value does not have its key's type.
-    #[error("not a jmx_exporter configuration")]
+    /// The file is not valid YAML, or a value has the wrong type.
+    #[error("invalid jmx_exporter configuration")]
     Yaml(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// An object name is invalid.
     #[error("object name `{name}`: {reason}")]
@@ -54,7 +55,7 @@ pub enum RulesError {
     /// A metric customizer is invalid.
     #[error("metric customizer {number}: {reason}")]
     Customizer {
-        /// Its number, from 1.
+        /// The customizer's position, starting at 1.
         number: usize,
         /// Why it is invalid.
         reason: String,
@@ -62,9 +63,9 @@ pub enum RulesError {
     /// A rule is invalid.
     #[error("rule {number}, `{pattern}`: {reason}")]
     Rule {
-        /// Its number, from 1.
+        /// The rule's position, starting at 1.
         number: usize,
-        /// Its pattern.
+        /// The rule's pattern.
         pattern: String,
         /// Why it is invalid.
         reason: String,
@@ -83,17 +84,17 @@ struct Filter {
 /// The cached result for an attribute.
 #[derive(Debug)]
 struct Outcome {
-    /// The value for which the result is valid; `None` for any number.
+    /// The attribute value for which the result is valid; `None` if the result does not depend on the value.
     value: Option<Box<str>>,
     sample: Option<Sample>,
 }
 
-/// An MBean, in the form that rules match.
+/// An MBean in the form that rule patterns match against.
 struct Bean<'a> {
     series: &'a Series,
     /// `domain<property=value, ...><>`.
     text: &'a str,
-    /// Attributes that become labels of all its metrics.
+    /// Attributes that are added as labels to all of the MBean's metrics.
     labels: &'a [(String, String)],
 }
 
@@ -101,7 +102,7 @@ struct Bean<'a> {
 struct Line<'a> {
     bean: Bean<'a>,
     attribute: &'a str,
-    /// Type of the attribute.
+    /// The attribute's description.
     doc: &'a str,
     sample: &'a Sample,
     value: f64,
@@ -114,15 +115,16 @@ impl Default for MetricsRules {
 }
 
 impl MetricsRules {
-    /// Reads a configuration file.
+    /// Parses a configuration file.
     ///
     /// # Errors
-    /// If jmx_exporter would refuse it, or if an expression uses features that only Java supports, such as look-ahead.
+    /// Fails if jmx_exporter would reject the file, or if a pattern uses a regex feature that only Java supports, such
+    /// as look-ahead.
     pub fn parse(text: &str) -> Result<Self, RulesError> {
         Self::new(Config::parse(text)?)
     }
 
-    /// Descriptions of keys and values in the file that have no effect, in jmx_exporter neither.
+    /// Warnings about keys and values in the file that are ignored, as they are by jmx_exporter.
     pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
@@ -146,8 +148,8 @@ impl MetricsRules {
         Ok(Self { rules, customizers, shown, ignored, known: Mutex::default() })
     }
 
-    /// Renders everything at this time, counted from any fixed moment. Metrics that Kafka does not have, and so have no
-    /// MBean, are rendered as without rules.
+    /// Renders all metrics. `now` is measured from any fixed origin. Metrics that do not exist in Kafka have no MBean,
+    /// so the rules do not apply to them.
     pub fn render(&self, registry: &Registry, now: Duration, format: Format) -> String {
         let all: Vec<Series> = registry.read(now).collect();
         let (of_kafka, own): (Vec<_>, Vec<_>) =
@@ -194,13 +196,13 @@ impl MetricsRules {
         let mut text = Text::new(format);
         families.into_iter().for_each(|(name, lines)| write(&mut text, name, &lines));
         let mut text = prometheus::write(text, own);
-        // Remove the results of series that no longer exist.
+        // Evict the cached results of series that no longer exist.
         *known = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
         text.end();
         text.take()
     }
 
-    /// Applies the rules to additional metrics without an attribute, once for each MBean.
+    /// Applies the rules to the customizers' extra metrics, once per MBean.
     fn extras<'a>(
         &'a self,
         all: &[&'a Series],
@@ -231,7 +233,7 @@ impl MetricsRules {
         })?
     }
 
-    /// Applies the rules to attributes that are new, or whose value may affect the result.
+    /// Updates the cached results of attributes that are new, or whose value has changed and may affect the result.
     fn judge(
         &self,
         bean: &Bean<'_>,
@@ -268,7 +270,7 @@ impl MetricsRules {
 }
 
 impl Bean<'_> {
-    /// Default name and labels: the first property becomes a part of the name, the others become labels.
+    /// The default name and labels: the first property becomes part of the name, and the others become labels.
     fn default_name(&self, attribute: &str) -> (String, Vec<(String, String)>) {
         let definition = self.series.definition;
         let properties = definition.properties(self.series.labels()).skip(1);
@@ -288,7 +290,7 @@ impl Bean<'_> {
 impl Filter {
     fn new(config: Config) -> Result<Self, RulesError> {
         let name = |text: String| {
-            // An empty name matches any, as in Java.
+            // An empty name matches all MBeans, as in Java.
             let parsed = Name::parse(if text.is_empty() { "*:*" } else { &text });
             parsed.map_err(|reason| RulesError::ObjectName { name: text, reason })
         };
@@ -321,7 +323,7 @@ impl Filter {
     }
 }
 
-/// Writes a family; `name` is without the suffix of a counter.
+/// Writes a family; `name` excludes the `_total` suffix of counters.
 fn write(text: &mut Text, name: &str, lines: &[Line<'_>]) {
     let [first, others @ ..] = lines else { return };
     let kind = first.sample.kind;
@@ -349,7 +351,7 @@ fn write(text: &mut Text, name: &str, lines: &[Line<'_>]) {
     }
 }
 
-/// The cache key of an attribute, and the length of the MBean's text at its beginning.
+/// The cache key of a series, and the length of the key's prefix that identifies the MBean.
 fn key(series: &Series) -> (String, usize) {
     let definition = series.definition;
     let mut key = String::with_capacity(128);
@@ -371,7 +373,7 @@ fn key(series: &Series) -> (String, usize) {
 fn shown(value: &Scalar) -> String {
     match value {
         Scalar::Whole(value) => value.to_string(),
-        // With a fraction, like in Java.
+        // Always with a decimal point, as in Java.
         Scalar::Real(value) => format!("{value:?}"),
         Scalar::Word(word) => word.to_string(),
     }

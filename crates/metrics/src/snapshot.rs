@@ -1,7 +1,7 @@
 //! A snapshot of the registry.
 //!
-//! Many series are gauges of the same objects, such as partitions. They are kept as rows, and converted to series only
-//! when they are read.
+//! Many series are gauges for the same objects, such as partitions. They are stored as tables and converted to series
+//! only when they are read.
 
 use std::{
     cmp::Ordering,
@@ -18,49 +18,50 @@ use crate::{
     text,
 };
 
-/// Labels, and a value for each definition of a list. NaN is not shown.
+/// One object's labels and its value for each definition of a list. NaN values are omitted from the output.
 pub type Row = (Labels, Vec<f64>);
 
-/// Labels of a series, in the order of the definition's tags: the pairs of a set of [`label`](crate::label).
+/// The labels of a series, in the order of the definition's tags, as returned by `pairs` of a [`label`](crate::label)
+/// set.
 pub type Labels = Vec<(&'static str, Arc<str>)>;
 
 /// The value of a series in the snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reading {
-    /// Of a meter.
+    /// A meter's count and rates.
     Meter {
-        /// Events so far.
+        /// Total number of events.
         count: u64,
-        /// Events a second.
+        /// Events per second.
         rates: Box<Rates>,
     },
-    /// Of a counter.
+    /// A counter's value.
     Counter(f64),
-    /// Of a gauge.
+    /// A gauge's value.
     Gauge(f64),
-    /// Of a histogram; not yet scaled.
+    /// A histogram's distribution, before scaling.
     Histogram(Box<Distribution>),
-    /// Of a state.
+    /// A state's value.
     State(String),
 }
 
-/// A series of the snapshot.
+/// A series in a snapshot.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// Its family.
+    /// The definition of the series' family.
     pub definition: &'static Definition,
     labels: Labelled,
-    /// Its value.
+    /// The value of the series.
     pub reading: Reading,
-    /// Events a second, for counters and timers that show them.
+    /// Events per second, for counters and timers that report rates.
     pub rates: Option<Box<Rates>>,
 }
 
-/// Location of a series' labels.
+/// Where a series' labels are stored.
 #[derive(Clone, Debug)]
 enum Labelled {
     Alone(Labels),
-    /// In this row.
+    /// In a row of a shared table.
     Row(Arc<LabelTable>, usize),
 }
 
@@ -74,12 +75,12 @@ impl Series {
         Self { definition, labels: Labelled::Alone(labels), reading, rates }
     }
 
-    /// Kafka's object name of it.
+    /// The Kafka object name of this series.
     pub fn object_name(&self) -> String {
         self.definition.object_name(&self.labels().collect::<Vec<_>>())
     }
 
-    /// Its labels by name, in the order of the definition's tags.
+    /// The label names and values, in the order of the definition's tags.
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let count = match &self.labels {
             Labelled::Alone(labels) => labels.len(),
@@ -92,20 +93,20 @@ impl Series {
     }
 }
 
-/// Families by their Prometheus names.
+/// Families, keyed by Prometheus name.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     families: BTreeMap<String, Family>,
 }
 
-/// The unread rest of a family.
+/// An iterator over the remaining series of a family.
 #[derive(Debug)]
 pub(crate) enum Family {
     Series(vec::IntoIter<Series>),
     Column(Column),
 }
 
-/// The column series of a definition.
+/// A cursor over one definition's column.
 #[derive(Debug)]
 pub(crate) struct Column {
     pub(crate) definition: &'static Definition,
@@ -114,7 +115,7 @@ pub(crate) struct Column {
     next: usize,
 }
 
-/// Labels of many objects, in order. Lists about the same objects share them.
+/// The labels of many objects, one row each. Lists for the same objects can share a table.
 #[derive(Debug, Default)]
 pub struct LabelTable {
     /// Values of all labels, concatenated.
@@ -135,10 +136,10 @@ pub struct Columns {
 }
 
 impl LabelTable {
-    /// Adds a row; the rows are shown in the order in which they were added.
+    /// Adds a row. Rows are rendered in insertion order.
     pub fn push(&mut self, labels: &[(&'static str, &dyn Display)]) {
         for (tag, value) in labels {
-            // Writing to a text cannot fail.
+            // Writing to a String cannot fail.
             let _ = write!(self.values, "{value}");
             self.cells.push((tag, self.values.len()));
         }
@@ -174,20 +175,20 @@ impl LabelTable {
 }
 
 impl Columns {
-    /// A value for each of the labels and definitions, beginning with all values of the first definition. NaN is not
-    /// shown.
+    /// Creates columns from one value per row and definition, starting with all values of the first definition. NaN
+    /// values are omitted from the output.
     ///
     /// # Panics
-    /// If the number of values is not a multiple of the number of labels.
+    /// Panics if the number of values is not a multiple of the number of rows.
     pub fn new(labels: Arc<LabelTable>, values: Vec<f64>) -> Self {
         let rows = labels.rows.len();
-        assert!(values.len().is_multiple_of(rows.max(1)), "a column is shorter than others");
+        assert!(values.len().is_multiple_of(rows.max(1)), "all columns must have the same length");
         Self { labels, values }
     }
 }
 
 impl FromIterator<Row> for Columns {
-    /// In the order of the labels.
+    /// Sorts the rows by their labels.
     fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Self {
         let mut rows: Vec<Row> = rows.into_iter().collect();
         rows.sort_by(|(one, _), (other, _)| in_order(pairs(one), pairs(other)));
@@ -206,7 +207,7 @@ impl FromIterator<Row> for Columns {
 }
 
 impl Snapshot {
-    /// Adds series of a family.
+    /// Adds series to a family.
     pub(crate) fn add(&mut self, name: String, mut series: Vec<Series>) {
         sort(&mut series);
         self.put(name, Family::Series(series.into_iter()));
@@ -236,14 +237,14 @@ impl Snapshot {
         self.families.insert(name, family);
     }
 
-    /// The families in order.
+    /// The families, sorted by name.
     pub(crate) fn into_families(self) -> vec::IntoIter<Family> {
         self.families.into_values().collect::<Vec<_>>().into_iter()
     }
 }
 
 impl Column {
-    /// The next value, and its labels in braces as Prometheus has them.
+    /// The next value, with its labels in Prometheus syntax.
     pub(crate) fn next_text(&mut self) -> Option<(&str, f64)> {
         let (at, value) = self.step()?;
         Some((self.columns.labels.text(at), value))
@@ -289,7 +290,7 @@ fn pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(tag, value)| (*tag, value.as_ref()))
 }
 
-/// Partition 10 comes after partition 9.
+/// Compares label values, numerically where possible, so that partition 10 sorts after partition 9.
 fn in_order<'a, 'b>(
     one: impl Iterator<Item = (&'a str, &'a str)>,
     mut other: impl Iterator<Item = (&'b str, &'b str)>,

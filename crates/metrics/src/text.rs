@@ -1,7 +1,7 @@
-//! Writes the text formats for metrics: Prometheus 0.0.4 and OpenMetrics 1.0.
+//! Writes the text exposition formats: Prometheus 0.0.4 and OpenMetrics 1.0.
 //!
-//! The module writes lines; the callers provide families and series. A series has the same name in
-//! both formats, so that queries work with either.
+//! Callers provide the families and series; this module formats the lines. A series has the same name in both formats,
+//! so that queries work with either.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that a reader prefers, by the value of its Accept header; Prometheus if it names none of them.
+    /// Chooses the format from an Accept header. Defaults to Prometheus if the header names neither format.
     pub fn negotiate(accept: &str) -> Self {
         let (mut best, mut most) = (Self::default(), 0.0);
         for range in accept.split(',') {
@@ -42,7 +42,7 @@ impl Format {
         best
     }
 
-    /// Value of the Content-Type header that goes with the text.
+    /// The Content-Type header value for this format.
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
@@ -60,7 +60,7 @@ pub(crate) enum Kind {
     Unknown,
 }
 
-/// The text under construction; writing to a String cannot fail.
+/// The output buffer. Writing to a String cannot fail.
 #[derive(Debug)]
 pub(crate) struct Text {
     out: String,
@@ -72,14 +72,15 @@ impl Text {
         Self { out: String::new(), format }
     }
 
-    /// Starts a family; `name` is that of its series.
+    /// Starts a family; `name` is the name of its series.
     pub(crate) fn family(&mut self, name: &str, kind: Kind, help: &str) {
         let mut help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let (name, kind) = match (self.format, kind) {
             (Format::Prometheus, Kind::Counter) => (name, "counter"),
             (Format::OpenMetrics, Kind::Counter) => match name.strip_suffix("_total") {
                 Some(family) => (family, "counter"),
-                // In OpenMetrics, series of counters must end with `_total`; this one keeps its name.
+                // OpenMetrics requires counter series to end in `_total`. Use the type `unknown`, so that this series
+                // keeps its name.
                 None => (name, "unknown"),
             },
             (_, Kind::Gauge) => (name, "gauge"),
@@ -98,7 +99,7 @@ impl Text {
         self.out.push_str(name);
         self.out.push_str(labels);
         let _ = match value {
-            // Most values are whole numbers, which are faster to format.
+            // Most values are integers, which are faster to format.
             value if value as i64 as f64 == value && value.abs() < 1e15 => {
                 self.out.push(' ');
                 self.out.push_str(itoa::Buffer::new().format(value as i64));
@@ -109,12 +110,12 @@ impl Text {
             value if value.is_infinite() && 0.0 < value => writeln!(self.out, " +Inf"),
             value if value.is_infinite() => writeln!(self.out, " -Inf"),
             value if value.fract() == 0.0 => writeln!(self.out, " {value}"),
-            // Factors such as 0.001 leave digits that mean nothing.
+            // Round, because scale factors such as 0.001 introduce floating-point noise.
             value => writeln!(self.out, " {}", (value * 1e6).round() / 1e6),
         };
     }
 
-    /// Length of the text that was not taken yet.
+    /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.out.len()
     }
@@ -124,12 +125,12 @@ impl Text {
         self.out.reserve(bytes);
     }
 
-    /// Takes the text so far; more may follow.
+    /// Takes the buffered text; writing can continue afterwards.
     pub(crate) fn take(&mut self) -> String {
         std::mem::take(&mut self.out)
     }
 
-    /// Ends the text.
+    /// Writes the end marker, if the format has one.
     pub(crate) fn end(&mut self) {
         if self.format == Format::OpenMetrics {
             self.out.push_str("# EOF\n");
@@ -137,14 +138,14 @@ impl Text {
     }
 }
 
-/// Labels in braces; nothing if there are none.
+/// Formats labels in braces; returns an empty string if there are none.
 pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::new();
     write_labels(&mut out, pairs);
     out
 }
 
-/// Like [`labels`], appended to a text.
+/// Like [`labels`], but appends to `out`.
 pub(crate) fn write_labels<'a>(
     out: &mut String,
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,

@@ -1,12 +1,12 @@
-//! Metrics of one topic, or of all topics of a broker.
+//! Metrics for one topic, or for all topics of a broker.
 //!
-//! A topic's series are created with their first event, so that an idle topic takes little memory.
+//! A topic's series are created on their first event, so that idle topics use little memory.
 
 use std::sync::{Arc, OnceLock};
 
 use crate::{definition::Definition, instrument::Meter, label, registry::Registry, table};
 
-/// An event of a topic.
+/// An event that is counted per topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum TopicEvent {
@@ -16,29 +16,29 @@ pub enum TopicEvent {
     BytesIn,
     /// Bytes sent to consumers.
     BytesOut,
-    /// Bytes refused for the size of their batch.
+    /// Bytes rejected because their batch was too large.
     BytesRejected,
-    /// A partition written to.
+    /// A Produce request, counted per partition.
     Produce,
-    /// A partition read.
+    /// A Fetch request, counted per partition.
     Fetch,
-    /// A partition whose write failed.
+    /// A failed Produce request, counted per partition.
     FailedProduce,
-    /// A partition whose read failed.
+    /// A failed Fetch request, counted per partition.
     FailedFetch,
-    /// Records without the key that compaction needs.
+    /// Records without a key, sent to a compacted topic.
     NoKey,
-    /// Batches with a wrong checksum.
+    /// Batches with a CRC mismatch.
     InvalidCrc,
-    /// Batches with wrong offsets or sequence numbers.
+    /// Batches with invalid offsets or sequence numbers.
     InvalidSequence,
-    /// Bytes that leaders sent to this broker.
+    /// Bytes fetched from leaders.
     ReplicationBytesIn,
     /// Bytes sent to followers.
     ReplicationBytesOut,
-    /// Bytes that leaders sent to replicas which move to this broker.
+    /// Bytes fetched from leaders for replicas being reassigned to this broker.
     ReassignmentBytesIn,
-    /// Bytes sent to replicas which move to another broker.
+    /// Bytes sent to replicas being added by a reassignment.
     ReassignmentBytesOut,
 }
 
@@ -61,7 +61,7 @@ static DEFINITIONS: [&Definition; 15] = [
     &table::REASSIGNMENT_BYTES_OUT,
 ];
 
-/// Metrics of one topic, or of the broker.
+/// Metrics for one topic, or the broker-wide totals.
 #[derive(Debug)]
 pub struct TopicMetrics {
     registry: Registry,
@@ -71,8 +71,7 @@ pub struct TopicMetrics {
 }
 
 impl TopicMetrics {
-    /// Metrics of all topics together. Its series exist from the start, so that dashboards show
-    /// zeros.
+    /// Creates the broker-wide totals. Their series exist from the start, so that dashboards show zeros.
     pub fn of_broker(registry: &Registry) -> Arc<Self> {
         let metrics = Self {
             registry: registry.clone(),
@@ -86,7 +85,7 @@ impl TopicMetrics {
         Arc::new(metrics)
     }
 
-    /// Metrics of a topic; every event also counts for the broker.
+    /// Creates the metrics for a topic. Every event is also added to the broker-wide totals.
     pub fn of_topic(broker: &Arc<Self>, topic: &str) -> Self {
         Self {
             registry: broker.registry.clone(),

@@ -1,14 +1,15 @@
-//! What a storm of TLS handshakes does to a connected client: `cargo bench -p ottla-net --bench storm`.
+//! Measures how a storm of TLS handshakes affects a connected client: `cargo bench -p ottla-net --bench storm`.
 //!
-//! The client asks a thousand times a second, and its latency counts from when a request was due: while the listener is calm,
-//! and from when 2,000 others connect at once until each has the listener's signature. Their own keys are computed before and
-//! after that, and their thread runs only on an idle core (`chrt --idle`), since they stand for other machines.
+//! The client sends 1,000 requests per second, and latency is measured from when a request was due. It is measured
+//! while the listener is idle, and from when 2,000 other clients connect at once until each has received the listener's
+//! signature. The other clients' key computations happen outside that period, and their thread runs only on an idle
+//! core (`chrt --idle`), since they simulate other machines.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::print_stdout,
-    reason = "a program for developers: a panic is how it fails, and figures are its output"
+    reason = "a benchmark fails by panicking and prints its results"
 )]
 
 use std::io::{Read, Write};
@@ -64,7 +65,7 @@ fn measure(key: &str, settings: TlsSettings) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _entered = runtime.enter();
     let mut options = ListenerOptions::new("BENCH", "127.0.0.1", 0);
-    // With a short queue the kernel would spread the storm over seconds.
+    // With a short backlog the kernel would spread the storm over several seconds.
     options.backlog = 4_096;
     options.tls = Some(Arc::new(ServerTls::server(settings).unwrap()));
     let listener = BoundListener::bind(options).unwrap();
@@ -82,19 +83,22 @@ fn measure(key: &str, settings: TlsSettings) {
         let others = std::thread::spawn(move || storm(address, sessions));
         stormy.extend(ask_while(&mut client, |_| !others.is_finished()));
         took += begun.elapsed();
-        // A sample shows that the answers were handshakes.
+        // Check on a sample that the responses were valid handshakes.
         others.join().unwrap().iter_mut().step_by(50).for_each(ask);
         while server.stats().snapshot().open > 1 {
             ask(&mut client);
         }
     }
-    println!("{key}: {:.0} handshakes a second", (ROUNDS * HANDSHAKES) as f64 / took.as_secs_f64());
+    println!(
+        "{key}: {:.0} handshakes per second",
+        (ROUNDS * HANDSHAKES) as f64 / took.as_secs_f64()
+    );
     for (what, mut times) in [("calm", calm), ("storm", stormy)] {
         times.sort_unstable();
         let [p50, p99, p999] =
             [500, 990, 999].map(|rank| times[times.len() * rank / 1000].as_micros());
         println!(
-            "  {what:<6} p50 {p50:>6} µs   p99 {p99:>6} µs   p99.9 {p999:>6} µs   of {}",
+            "  {what:<6} p50 {p50:>6} µs   p99 {p99:>6} µs   p99.9 {p999:>6} µs   {} samples",
             times.len()
         );
     }

@@ -1,14 +1,14 @@
-//! What TLS costs a listener that sends ranges of files: `cargo bench -p ottla-net --bench tls`.
+//! Measures the cost of TLS for a listener that sends file ranges: `cargo bench -p ottla-net --bench tls`.
 //!
-//! The time is that of the listener's own thread, beside plain TCP, and beside rustls that encrypts the same bytes in memory.
-//! The client opens nothing of what it receives, so that it does not compete for the processor.
+//! It reports the CPU time of the listener's thread, compared with plain TCP and with rustls encrypting the same bytes
+//! in memory. The client does not decrypt what it receives, so that it does not compete for the CPU.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::print_stdout,
     clippy::cast_precision_loss,
-    reason = "a program for developers: a panic is how it fails, and figures are its output"
+    reason = "a benchmark fails by panicking and prints its results"
 )]
 
 use std::fs::File;
@@ -28,11 +28,11 @@ use ottla_net::{
 use ottla_tls::rustls::{ClientConnection, Connection, ServerConnection};
 use ottla_tls::{ServerTls, StoreType, TlsSettings, cipher_suite_name};
 
-/// Bytes of one answer, as many as a consumer fetches of a partition.
+/// The size of one response, which matches a consumer's per-partition fetch size.
 const ANSWER: usize = 1 << 20;
 const ANSWERS: usize = 4_000;
 
-/// Sends the whole file for each frame, and notes the time that its thread has had.
+/// Sends the whole file for each frame, and records its thread's CPU time.
 struct Sender {
     file: Arc<File>,
     busy: AtomicU64,
@@ -50,7 +50,7 @@ impl Service for Sender {
     }
 }
 
-/// Nanoseconds for which this thread has run.
+/// The CPU time of this thread, in nanoseconds.
 fn thread_time() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap()
@@ -85,10 +85,10 @@ fn report(what: &str, bytes: usize, elapsed: Duration, busy: u64) {
     let gigabytes = bytes as f64 / 1e9;
     let speed = gigabytes / elapsed.as_secs_f64();
     let cost = busy as f64 / 1e9 / gigabytes;
-    println!("{what:<32} {speed:>6.2} GB/s {cost:>7.3} s of processor time a GB");
+    println!("{what:<32} {speed:>6.2} GB/s {cost:>7.3} CPU s/GB");
 }
 
-/// The same bytes through rustls alone.
+/// Encrypts the same bytes with rustls alone.
 fn in_memory() {
     let mut client = client();
     let mut server: Connection =
@@ -124,7 +124,8 @@ fn carry(from: &mut Connection, to: &mut Connection) {
     }
 }
 
-/// The memory of connections whose clients have only begun a handshake: they have sent nothing, or their first message.
+/// Measures the memory per connection with an incomplete handshake: the client has sent nothing, or only its
+/// ClientHello.
 fn half_open() {
     const CLIENTS: usize = 300;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -141,13 +142,13 @@ fn half_open() {
         let mut hello = Vec::new();
         client().write_tls(&mut hello).unwrap();
         let mut streams = Vec::new();
-        for (what, sent) in [("silent", &[][..]), ("greeted", &hello)] {
+        for (what, sent) in [("silent", &[][..]), ("hello", &hello)] {
             let before = resident();
             for _ in 0..CLIENTS {
                 let mut stream = TcpStream::connect(address).unwrap();
                 stream.write_all(sent).unwrap();
                 streams.push(stream);
-                // The listener's other threads answer meanwhile.
+                // The listener's handshake threads respond in the meantime.
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
             let cost = resident().saturating_sub(before) / CLIENTS;
@@ -157,7 +158,7 @@ fn half_open() {
     });
 }
 
-/// Bytes of memory that this process has in use.
+/// The resident memory of this process, in bytes.
 fn resident() -> usize {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
     pages.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
@@ -200,7 +201,7 @@ fn over_tcp(encrypted: bool) {
     for at in 0..=ANSWERS {
         ask(&mut stream);
         let mut left = ANSWER;
-        // With TLS somewhat more arrives; what is left over counts for the next answer.
+        // With TLS, slightly more bytes arrive; the surplus is counted towards the next response.
         while left > 0 {
             let read = stream.read(&mut buffer).unwrap();
             assert!(read > 0);

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use crate::listener::BoundListener;
 use crate::server::LimitsHandle;
 
-/// Starts the task that accepts on a listener, given its index.
+/// Starts the acceptor task for a listener, given the listener's index.
 pub(crate) type StartAcceptor = Box<dyn Fn(BoundListener, usize) -> JoinHandle<()> + Send>;
 
 /// Adds listeners to a running server and removes them. Cheap to clone.
@@ -39,7 +39,7 @@ impl ListenersHandle {
         Self { state: Arc::new(Mutex::new(state)), limits }
     }
 
-    /// Serves one more listener, unless the server has stopped. Must be called inside a tokio runtime.
+    /// Adds a listener, unless the server has stopped. Must be called inside a tokio runtime.
     pub fn add(&self, listener: BoundListener) {
         let index = self.limits.index_of(&listener);
         self.add_at(listener, index);
@@ -52,13 +52,13 @@ impl ListenersHandle {
         state.running.extend(task.map(|task| Running { name, address, index, task }));
     }
 
-    /// Closes the listeners of this name and, as Kafka does, their connections. Their ports are free afterwards.
+    /// Closes the listeners with this name and, as Kafka does, their connections. Their ports are free afterwards.
     pub async fn remove(&self, name: &str) {
         let removed =
             Vec::from_iter(self.state.lock().running.extract_if(.., |it| *it.name == *name));
         removed.iter().for_each(|it| it.task.abort());
         for Running { index, task, .. } in removed {
-            // After this no connection of the listener is on its way into the table.
+            // Once the acceptor has exited, it cannot add another connection to the table.
             let _ = task.await;
             self.limits.close_connections_of(index);
         }
@@ -69,7 +69,7 @@ impl ListenersHandle {
         self.state.lock().running.iter().map(|it| (Arc::clone(&it.name), it.address)).collect()
     }
 
-    /// Aborts all acceptors for good, and returns their tasks.
+    /// Permanently aborts all acceptors, and returns their tasks.
     pub(crate) fn stop(&self) -> Vec<JoinHandle<()>> {
         let mut state = self.state.lock();
         state.start = None;

@@ -2,7 +2,8 @@
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Runs a function that may block. On a multi-threaded runtime another thread takes over this one's tasks meanwhile.
+/// Runs a function that may block. On a multi-threaded runtime, another thread takes over this thread's tasks in the
+/// meantime.
 pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

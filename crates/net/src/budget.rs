@@ -1,17 +1,17 @@
 //! Memory budget: limits how many bytes the requests of all connections may hold at once.
 //!
-//! A frame is charged before its memory is allocated, and the charge is returned when its request is answered. This is
-//! no quota: it limits the sum, not single clients.
+//! A frame is charged before its memory is allocated, and the charge is released when its response is queued. This is
+//! not a quota: it limits the total, not individual clients.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A shared limit on the bytes that requests in flight hold.
+/// A shared limit on the bytes that in-flight requests hold.
 ///
-/// Large requests are served in the order of their arrival, so that none of them starves. An eighth of the budget is
-/// reserved for short requests: heartbeats and metadata requests pass while large ones wait, so that a busy broker does
-/// not lose its sessions.
+/// Large requests are served in arrival order, so that none of them starves. An eighth of the budget is reserved for
+/// small requests: heartbeats and metadata requests proceed while large requests wait, so that a busy broker does not
+/// lose its sessions.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     common: Reserve,
@@ -25,44 +25,44 @@ struct Reserve {
 }
 
 impl MemoryBudget {
-    /// A budget of `total` bytes; at least one byte, and at most 4 GiB, the largest single charge.
+    /// Creates a budget of `total` bytes, clamped to between one byte and 4 GiB, the largest single charge.
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, u32::MAX as usize);
         let short = total / 8;
         Self { common: Reserve::new(total - short), short: Reserve::new(short) }
     }
 
-    /// The whole budget, in bytes.
+    /// The total budget, in bytes.
     pub fn total(&self) -> usize {
         self.common.total + self.short.total
     }
 
-    /// Bytes held by requests now.
+    /// Bytes currently held by requests.
     pub fn used(&self) -> usize {
         self.common.used() + self.short.used()
     }
 
-    /// Takes `bytes` if they are free now. A charge above the total takes the total.
+    /// Acquires `bytes` if they are available now. A charge above the total is capped at the total.
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         let short = (bytes <= SHORT_MAX.min(self.short.total)).then_some(&self.short);
         short.and_then(|reserve| reserve.take(bytes)).or_else(|| self.try_acquire_common(bytes))
     }
 
-    /// As [`Self::try_acquire`], but never from the reserve for short requests, so that the permit can be merged.
+    /// Like [`Self::try_acquire`], but never uses the reserve for small requests, so that the permit can be merged.
     pub(crate) fn try_acquire_common(&self, bytes: usize) -> Option<MemoryPermit> {
         self.common.take(bytes)
     }
 
-    /// Takes `bytes` for an optional buffer: only if more than half of the budget stays free.
+    /// Acquires `bytes` for an optional buffer, but only if more than half of the budget stays free.
     pub(crate) fn try_acquire_spare(&self, bytes: usize) -> Option<MemoryPermit> {
         let free = self.common.permits.available_permits();
         (self.common.total / 2 + bytes <= free).then(|| self.common.take(bytes))?
     }
 
-    /// Waits until `bytes` are free, in the order of the calls.
+    /// Waits until `bytes` are available; callers are served in order.
     pub async fn acquire(self, bytes: usize) -> MemoryPermit {
         let charge = self.common.charge(bytes);
-        // The semaphore is never closed; if it were, the request would pass uncharged.
+        // The semaphore is never closed; if it were, the request would proceed uncharged.
         let held = self.common.permits.acquire_many_owned(charge).await.ok();
         MemoryPermit { held, bytes }
     }
@@ -87,10 +87,10 @@ impl Reserve {
     }
 }
 
-/// Largest request that may use the reserve for short ones.
+/// The largest request that may use the reserve for small requests.
 const SHORT_MAX: usize = 4 << 10;
 
-/// Bytes taken from a [`MemoryBudget`]; they are returned when it is dropped.
+/// Bytes acquired from a [`MemoryBudget`]; they are released when the permit is dropped.
 #[derive(Debug)]
 pub struct MemoryPermit {
     held: Option<OwnedSemaphorePermit>,
@@ -98,7 +98,7 @@ pub struct MemoryPermit {
 }
 
 impl MemoryPermit {
-    /// Bytes this permit stands for.
+    /// The number of bytes that this permit covers.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,7 +1,7 @@
-//! Pool of buffers: for large frames, and for the read buffers of connections.
+//! A buffer pool for large frames and for the read buffers of connections.
 //!
-//! The memory of a large frame returns to the pool when its last slice is dropped, and a read buffer when its
-//! connection has nothing to read. The pool keeps a few megabytes at most; the allocator serves the rest.
+//! A large frame's memory returns to the pool when its last slice is dropped; a read buffer returns when its connection
+//! has nothing to read. The pool keeps a few megabytes at most; the allocator serves the rest.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ pub(crate) struct BufferPool {
 }
 
 impl BufferPool {
-    /// An empty buffer with room for at least `capacity` bytes.
+    /// Returns an empty buffer with a capacity of at least `capacity` bytes.
     pub(crate) fn take(&self, capacity: usize) -> Vec<u8> {
         let found = {
             let mut kept = self.kept.lock();
-            // The best fit, but at most twice the need, so that a small frame does not occupy a large buffer.
+            // Accept at most twice the requested size, so that a small frame does not occupy a large buffer.
             let fits = |len: usize| capacity <= len && len / 2 <= capacity;
             kept.iter().position(|b| fits(b.capacity())).map(|at| kept.swap_remove(at))
         };
@@ -33,7 +33,7 @@ impl BufferPool {
         Bytes::from_owner(Pooled { data, pool: Arc::clone(self) })
     }
 
-    /// Returns a buffer that was not shared.
+    /// Puts a buffer that was never shared back into the pool.
     pub(crate) fn give(&self, mut data: Vec<u8>) {
         data.clear();
         let mut kept = self.kept.lock();
@@ -43,13 +43,13 @@ impl BufferPool {
         }
     }
 
-    /// An empty read buffer of [`CHUNK_LEN`].
+    /// Returns an empty read buffer of [`CHUNK_LEN`] bytes.
     pub(crate) fn take_chunk(&self) -> BytesMut {
         let kept = self.chunks.lock().pop();
         kept.unwrap_or_else(|| BytesMut::with_capacity(CHUNK_LEN))
     }
 
-    /// Returns a read buffer, if it has that length and none of its frames is still in use.
+    /// Puts a read buffer back into the pool, if it has the standard size and none of its frames is still in use.
     pub(crate) fn give_chunk(&self, mut chunk: BytesMut) {
         chunk.clear();
         let usual = chunk.try_reclaim(CHUNK_LEN) && chunk.capacity() < 2 * CHUNK_LEN;
@@ -59,8 +59,8 @@ impl BufferPool {
         }
     }
 
-    /// Calls `use_it` with a buffer of [`PIECE_LEN`], into which a part of a file is read before it is encrypted. Its
-    /// content is what was there before.
+    /// Calls `f` with a scratch buffer of [`PIECE_LEN`] bytes, for reading file data before encrypting it. The buffer
+    /// is not cleared.
     pub(crate) fn with_piece<T>(&self, use_it: impl FnOnce(&mut [u8]) -> T) -> T {
         let kept = self.pieces.lock().pop();
         let mut piece = kept.unwrap_or_else(|| vec![0; PIECE_LEN].into());
@@ -100,9 +100,9 @@ const GRAIN: usize = 64 << 10;
 /// Size of a read buffer. Most requests of an idle cluster are much smaller.
 pub(crate) const CHUNK_LEN: usize = 32 << 10;
 const CHUNKS_MAX: usize = 32;
-/// Size of a buffer for a part of a file: eight of the largest records of TLS.
+/// Size of a scratch buffer for file data: eight maximum-size TLS records.
 pub(crate) const PIECE_LEN: usize = 128 << 10;
-/// No more are in use at a time than there are threads.
+/// Each thread uses at most one scratch buffer at a time.
 const PIECES_MAX: usize = 16;
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_MAX: usize = 64;

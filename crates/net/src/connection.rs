@@ -1,9 +1,9 @@
-//! One accepted connection: a single task that reads frames, calls the service and writes the
-//! answers in request order.
+//! One accepted connection: a single task that reads frames, calls the service and writes the responses in request
+//! order.
 //!
-//! It is a hand-written poll function, because four things make progress at once: requests that wait, answers that are
-//! written, bytes that arrive, and the timers. Back-pressure consists of not reading: while an answer does not fit the
-//! socket's buffer, while the maximum of requests is in flight, and while the memory budget is used up.
+//! It is a hand-written poll function, because four things make progress at once: pending requests, outgoing responses,
+//! incoming bytes and timers. Back-pressure is applied by not reading: while a response does not fit the socket buffer,
+//! while the in-flight limit is reached, and while the memory budget is exhausted.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -51,17 +51,17 @@ pub(crate) enum End {
     Peer,
     /// There was no traffic for too long.
     Idle,
-    /// An incomplete frame holds memory, and its rest does not arrive or arrives too slowly.
+    /// An incomplete frame holds memory, and the rest of it arrives too slowly or not at all.
     Stalled,
-    /// The server shuts down, and all requests are answered.
+    /// The server is shutting down, and all responses have been sent.
     Drained,
-    /// The frame or the request in it was malformed, or the service ended the connection.
+    /// The frame or its request was malformed, or the service closed the connection.
     Refused(String),
     /// The socket failed.
     Io(io::Error),
 }
 
-/// Time of the last traffic on a connection, by which the server chooses idle connections to close.
+/// The time of the last traffic on a connection; the server uses it to choose idle connections to close.
 #[derive(Debug)]
 pub(crate) struct Activity {
     began: std::time::Instant,
@@ -75,7 +75,7 @@ impl Activity {
         activity
     }
 
-    /// Microseconds since a moment that is the same for all connections.
+    /// Microseconds since a reference instant that all connections share.
     pub(crate) fn last(&self) -> u64 {
         self.last_us.load(Relaxed)
     }
@@ -92,7 +92,7 @@ pub(crate) type DrainSignal = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Connection<S: Service> {
     shared: Arc<Shared<S>>,
     context: Arc<ConnectionContext>,
-    /// None once the service was told of the end.
+    /// `None` once the service has been notified that the connection closed.
     session: Option<S::Session>,
     stream: Transport,
     reader: FrameReader,
@@ -104,17 +104,17 @@ pub(crate) struct Connection<S: Service> {
     drain: Option<DrainSignal>,
     last_progress: Instant,
     activity: Arc<Activity>,
-    /// Since when an incomplete frame has held memory, and how many bytes have arrived since.
+    /// When an incomplete frame started to hold memory, and how many bytes have arrived since.
     holding: Option<(Instant, usize)>,
     timer: Pin<Box<Sleep>>,
-    /// The client is throttled until this timer ends: nothing is read.
+    /// The connection is muted until this timer fires, because the client is throttled.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-/// One request in flight. The answer to the front one is written first.
+/// One in-flight request. Responses are written in slot order.
 struct Slot {
     state: SlotState,
-    /// Returned when the answer is queued for writing.
+    /// Released when the response is queued for writing.
     _memory: MemoryPermit,
 }
 
@@ -125,7 +125,7 @@ enum SlotState {
 
 /// Result of one attempt to read.
 enum Read {
-    /// Frames were passed to the service, or a limit was reached: continue with the answers.
+    /// Frames were passed to the service, or a limit was reached: continue with the responses.
     Progress,
     /// Nothing to read now.
     Blocked,
@@ -159,7 +159,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Serves the connection until it ends, and logs unexpected ends.
+    /// Serves the connection until it closes, and logs the reason.
     pub(crate) async fn run(mut self) {
         let end = std::future::poll_fn(|cx| self.poll(cx)).await;
         let (listener, peer) = (&self.context.listener, self.context.peer);
@@ -172,7 +172,7 @@ impl<S: Service> Connection<S> {
                 tracing::warn!(%listener, %peer, %reason, "connection closed");
             }
             End::Stalled => {
-                tracing::warn!(%listener, %peer, "connection closed: a request did not arrive whole");
+                tracing::warn!(%listener, %peer, "connection closed: timed out receiving a request");
             }
             End::Io(error) => tracing::debug!(%listener, %peer, %error, "connection lost"),
             End::Peer | End::Idle | End::Drained => {
@@ -182,7 +182,7 @@ impl<S: Service> Connection<S> {
         self.leave(&end).await;
     }
 
-    /// Releases all memory. If this side ends the connection, waits until the last answer has arrived.
+    /// Releases all memory. If this side closes the connection, lingers so that the peer receives the last response.
     async fn leave(&mut self, end: &End) {
         self.close_session();
         self.waiting_for_budget = None;
@@ -197,9 +197,9 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Tells the service once that the connection has ended.
+    /// Notifies the service, once, that the connection has closed.
     fn close_session(&mut self) {
-        // Waiting requests are dropped first, so that `closed` is the last call for this connection.
+        // Pending requests are dropped first, so that `closed` is the last call for this connection.
         self.slots.clear();
         if let Some(session) = self.session.take() {
             self.shared.service.closed(session, &self.context);
@@ -221,12 +221,13 @@ impl<S: Service> Connection<S> {
                 Ok(Read::Blocked) => return self.poll_clock(cx),
             }
         }
-        // Yields, so that other connections of this thread are served.
+        // Yield, so that other connections on this thread are served.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Collects answers, writes what fits the socket's buffer, and returns whether the connection has ended.
+    /// Collects responses and writes as much as the socket accepts; returns the close reason if the connection has
+    /// ended.
     fn settle(&mut self, cx: &mut Context<'_>) -> Option<End> {
         self.poll_slots(cx);
         if let Err(error) = self.collect() {
@@ -268,8 +269,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Polls the waiting requests: all of them after a wake-up, otherwise only new ones. They are all polled, not only
-    /// the front one, because they run concurrently.
+    /// Polls the pending requests: all of them after a wake-up, otherwise only new ones. Polling only the first would
+    /// not do, because they run concurrently.
     fn poll_slots(&mut self, cx: &mut Context<'_>) {
         for slot in &mut self.slots {
             if let SlotState::Waits { answer, fresh } = &mut slot.state
@@ -281,8 +282,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Moves answers from the front to the output, up to the first request that still waits, which keeps the order of
-    /// the requests.
+    /// Moves completed responses to the output, stopping at the first pending request to preserve request order.
     fn collect(&mut self) -> io::Result<()> {
         while self.closing.is_none() {
             let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front() else {
@@ -356,7 +356,7 @@ impl<S: Service> Connection<S> {
             let limit = self.shared.service.frame_size_max(session, configured);
             match self.reader.next(limit, &self.shared.budget) {
                 Err(error) => {
-                    // Requests before the malformed frame are still answered.
+                    // Requests before the malformed frame still get their responses.
                     self.closing_after_slots(error.to_string());
                     return Ok(Read::Progress);
                 }
@@ -395,8 +395,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Passes a frame to the service, together with those that have arrived after it if the service accepts several;
-    /// true if no further frame may be read.
+    /// Passes a frame to the service, along with any further buffered frames if the service accepts several. Returns
+    /// true if no more frames may be read.
     fn hand_over(&mut self, limit: usize, frame: bytes::Bytes, memory: MemoryPermit) -> bool {
         let Some(session) = &mut self.session else { return true };
         let shared = &self.shared;
@@ -425,7 +425,7 @@ impl<S: Service> Connection<S> {
         run.into_iter().zip(permits).any(|(handled, memory)| self.take_slot(handled, memory))
     }
 
-    /// Stores the result of a frame; true if the connection ends with it.
+    /// Stores the result of a frame; returns true if it closes the connection.
     fn take_slot(&mut self, handled: Handled, memory: MemoryPermit) -> bool {
         let last = handled.is_last();
         let state = match handled {
@@ -442,7 +442,7 @@ impl<S: Service> Connection<S> {
         self.slots.push_back(Slot { state, _memory });
     }
 
-    /// After the peer has closed its side, writes the finished answers once more.
+    /// After the peer has closed its side, makes one last attempt to write the completed responses.
     fn last_words(&mut self, cx: &mut Context<'_>, end: End) -> End {
         if matches!(end, End::Peer) && self.collect().is_ok() {
             let _ = self.flush(cx);
@@ -450,8 +450,7 @@ impl<S: Service> Connection<S> {
         end
     }
 
-    /// Checks whether the connection has been idle for too long. The timer is only set again when it fires, not after
-    /// each transfer.
+    /// Checks the idle and stall timeouts. The timer is pushed back only when it fires, not after each transfer.
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         loop {
             let holds_memory = self.pause.is_none()
@@ -463,8 +462,8 @@ impl<S: Service> Connection<S> {
             if !holds_memory || self.waiting_for_budget.is_some() {
                 self.holding = None;
             } else {
-                // Single bytes now and then count as progress, but a frame that holds memory also needs a minimum
-                // speed.
+                // A trickle of bytes counts as progress, so a frame that holds memory must also arrive at a minimum
+                // rate.
                 let (since, arrived) = *self.holding.get_or_insert((self.last_progress, 0));
                 let due = Duration::from_millis(arrived as u64 * 1000 / SLOWEST);
                 deadline = deadline.min(since + limits.stall_max + due);
@@ -478,8 +477,8 @@ impl<S: Service> Connection<S> {
             let now = Instant::now();
             let mut next = deadline;
             if deadline <= now {
-                // A connection is not idle while a request waits for its answer, unless the peer does not read that
-                // answer, nor while the client is throttled.
+                // A connection is not idle while the client is throttled, or while a request is pending, unless the
+                // peer has stopped reading responses.
                 if holds_memory {
                     return Poll::Ready(End::Stalled);
                 }
@@ -494,15 +493,15 @@ impl<S: Service> Connection<S> {
     }
 }
 
-/// Tells the service of the end even if the task was aborted or has panicked.
+/// Notifies the service of the close even if the task was aborted or panicked.
 impl<S: Service> Drop for Connection<S> {
     fn drop(&mut self) {
         self.close_session();
     }
 }
 
-/// Least average speed of a frame that holds memory, in bytes a second.
+/// The minimum average receive rate of a frame that holds memory, in bytes per second.
 const SLOWEST: u64 = 1 << 10;
 
-/// Rounds after one wake-up before the task yields.
+/// Loop iterations per wake-up before the task yields.
 const ROUNDS_MAX: usize = 32;

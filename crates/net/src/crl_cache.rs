@@ -1,7 +1,7 @@
-//! Fetches CRLs from the distribution points that certificates name, and caches them for the whole process, as Java does.
+//! Fetches CRLs from the distribution points that certificates name, and caches them process-wide, as Java does.
 //!
-//! A handshake waits for a fetch, so that a CRL is never older than [`FRESH_FOR`] while its server responds. Once a fetch has
-//! failed, no handshake waits: the last CRL is used until it expires, and the retries run in the background.
+//! A handshake waits for a fetch, so that a CRL is never older than [`FRESH_FOR`] while its server responds. Once a
+//! fetch has failed, no handshake waits: the last CRL is used until it expires, and the retries run in the background.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use parking_lot::{Condvar, Mutex};
 use crate::blocking::run_blocking;
 use crate::http::Endpoint;
 
-/// For [`ottla_tls::TlsSettings::crl_fetcher`]. It fetches `http:` and `file:` URLs.
+/// The fetcher for [`ottla_tls::TlsSettings::crl_fetcher`]. It supports `http:` and `file:` URLs.
 pub static CRL_FETCHER: CrlFetcher = CrlFetcher::new(get);
 
 /// How long a CRL is used without fetching it again, as in Java.
 const FRESH_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The longest that a handshake waits. A slower fetch goes on, for later handshakes.
+/// The maximum time that a handshake waits. A slower fetch continues, for later handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A download may take [`WAIT_MAX`], or twice as long as the last one, up to this. So a request that hangs is soon repeated,
-/// and a large CRL still arrives.
+/// The download timeout is twice the duration of the last fetch, at least [`WAIT_MAX`] and at most this. A hanging
+/// request is thus retried soon, and a large CRL still arrives.
 const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// How many earlier CRLs are kept beside those of the last response.
+/// How many earlier CRLs are retained in addition to those in the last response.
 const KEPT_MAX: usize = 4;
 const CRL_BYTES_MAX: usize = 64 << 20;
-/// Beyond this the URL with the oldest fetch is forgotten.
+/// The maximum number of cached URLs; the least recently fetched is evicted.
 const URLS_MAX: usize = 1_000;
 
 type Fetched = Result<Arc<[Crl]>, String>;
@@ -36,11 +36,11 @@ type Fetched = Result<Arc<[Crl]>, String>;
 static CACHE: Mutex<BTreeMap<String, Entry>> = Mutex::new(BTreeMap::new());
 static FETCH_ENDED: Condvar = Condvar::new();
 
-/// What is known of one URL.
+/// The cache entry for one URL.
 #[derive(Default)]
 struct Entry {
     crls: Option<Arc<[Crl]>>,
-    /// Why the last fetch has failed.
+    /// The error of the last fetch, if it failed.
     error: Option<String>,
     ended: Option<Instant>,
     /// Set while a fetch runs.
@@ -60,7 +60,7 @@ impl Entry {
         is_due
     }
 
-    /// Until when a handshake waits for the running fetch.
+    /// The deadline until which a handshake waits for the running fetch.
     fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadline = self.started? + WAIT_MAX;
         (self.error.is_none() && now < deadline).then_some(deadline)
@@ -95,14 +95,14 @@ fn get(url: &str) -> Fetched {
         let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
         if let Err(error) = thread.spawn(move || refresh(own, &known.unwrap_or_default(), timeout))
         {
-            entry.end(Err(format!("cannot start a thread: {error}")), Instant::now());
+            entry.end(Err(format!("failed to start a thread: {error}")), Instant::now());
         }
     }
     while let Some(deadline) = cache.get(url).and_then(|entry| entry.deadline(Instant::now())) {
         run_blocking(|| FETCH_ENDED.wait_until(&mut cache, deadline));
     }
     let result = cache.get(url).map_or_else(|| Entry::default().result(), Entry::result);
-    result.map_err(|error| format!("cannot fetch {url:?}: {error}"))
+    result.map_err(|error| format!("failed to fetch {url:?}: {error}"))
 }
 
 fn refresh(url: String, known: &[Crl], timeout: Duration) {
@@ -112,16 +112,17 @@ fn refresh(url: String, known: &[Crl], timeout: Duration) {
     match (&fetched, &entry.error) {
         (Err(error), None) => tracing::warn!(
             ?url, %error,
-            "cannot fetch a CRL: the last one is used until it expires, and without one certificates are rejected"
+            "failed to fetch a CRL; using the cached CRL until it expires, and rejecting certificates if there \
+             is none"
         ),
-        (Ok(_), Some(_)) => tracing::info!(?url, "fetched the CRL again"),
+        (Ok(_), Some(_)) => tracing::info!(?url, "fetched the CRL after an earlier failure"),
         _ => {}
     }
     entry.end(fetched, Instant::now());
     FETCH_ENDED.notify_all();
 }
 
-/// The fetched CRLs, and the known ones that they do not replace.
+/// Returns the fetched CRLs, plus the cached CRLs that they do not supersede.
 fn merged(url: &str, known: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let now = WallTime::from_millis(0).plus(since_epoch);
@@ -131,7 +132,7 @@ fn merged(url: &str, known: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
     if !kept.is_empty() {
         tracing::warn!(
             ?url,
-            "the fetched CRL is older than the last one, unusable, or of another CA; the last one stays in use"
+            "the fetched CRL is older than the cached one, unusable, or from another CA; keeping the cached CRL"
         );
     }
     kept.append(&mut fetched);
@@ -168,7 +169,7 @@ mod tests {
         let stale = start + FRESH_FOR;
         assert!(entry.begin_if_due(stale) && entry.deadline(stale).is_some());
         entry.end(Err("down".to_owned()), stale);
-        assert!(entry.result().is_ok(), "the last CRL outlasts an outage");
+        assert!(entry.result().is_ok(), "the cached CRL survives an outage");
         assert!(!entry.begin_if_due(stale) && entry.begin_if_due(stale + RETRY_AFTER));
         assert_eq!(entry.deadline(stale + RETRY_AFTER), None);
         assert_eq!(entry.download_timeout(), WAIT_MAX);
@@ -179,7 +180,7 @@ mod tests {
     #[test]
     fn the_error_names_the_url_and_the_cause() {
         for (url, cause) in
-            [("ldap://ca/x", "only http: and file:"), ("file:///no/crl", "cannot be read")]
+            [("ldap://ca/x", "only http: and file:"), ("file:///no/crl", "failed to read the file")]
         {
             let error = get(url).unwrap_err();
             assert!(error.contains(url) && error.contains(cause), "{error}");

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::{BufferPool, CHUNK_LEN};
 
-/// Why a frame was refused. The connection must be closed, because the start of the next frame is unknown.
+/// Why a frame was rejected. The connection must be closed, because the start of the next frame is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -35,7 +35,7 @@ pub enum FrameError {
     },
 }
 
-/// The protocol that a client speaks whose first bytes are these instead of a size; empty if it is unknown.
+/// Returns a hint if the size bytes look like the start of another protocol; otherwise an empty string.
 fn other_protocol(size: usize) -> &'static str {
     match u32::try_from(size).unwrap_or_default().to_be_bytes() {
         // A TLS handshake: its record type and version.
@@ -49,14 +49,14 @@ fn other_protocol(size: usize) -> &'static str {
     }
 }
 
-/// What the reader returns or needs.
+/// A frame, or what the reader needs in order to continue.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// A complete frame, without its size field, and the permit for its memory.
     Frame(Bytes, MemoryPermit),
     /// Call [`FrameReader::poll_fill`].
     NeedBytes,
-    /// Acquire this many bytes of the budget, then pass them to [`FrameReader::grant`].
+    /// Acquire this many bytes from the budget, then pass the permit to [`FrameReader::grant`].
     NeedBudget(usize),
 }
 
@@ -65,13 +65,13 @@ pub(crate) enum Step {
 pub(crate) struct FrameReader {
     pool: Arc<BufferPool>,
     chunk: BytesMut,
-    /// Buffer for copies of short frames; it is used again once all of them are dropped.
+    /// Buffer for copies of small frames; it is reused once all of them are dropped.
     short: BytesMut,
     large: Option<LargeFrame>,
     granted: Option<MemoryPermit>,
-    /// Size of the largest frame that was received so far. The buffer of the next large one starts with this size.
+    /// Size of the largest frame received so far. The buffer for the next large frame starts at this size.
     proven: usize,
-    /// Whether the peer fills the usual buffer; a wide one receives several requests in one call.
+    /// Whether the peer fills the standard buffer; a wide buffer receives several requests in one system call.
     wide: bool,
     /// The permit for the wide buffer.
     widened: Option<MemoryPermit>,
@@ -100,18 +100,18 @@ impl FrameReader {
         }
     }
 
-    /// Whether an incomplete frame holds memory of the budget.
+    /// Whether an incomplete frame holds memory from the budget.
     pub(crate) fn holds_budget(&self) -> bool {
         self.large.is_some() || self.granted.is_some() || self.widened.is_some()
     }
 
-    /// Whether a frame has arrived only in part.
+    /// Whether a frame has been partially received.
     #[cfg(test)]
     fn is_mid_frame(&self) -> bool {
         self.large.is_some() || !self.chunk.is_empty()
     }
 
-    /// Passes the bytes on that [`Step::NeedBudget`] asked for.
+    /// Supplies the permit that [`Step::NeedBudget`] requested.
     pub(crate) fn grant(&mut self, permit: MemoryPermit) {
         self.granted = Some(permit);
     }
@@ -188,7 +188,7 @@ impl FrameReader {
         Step::NeedBytes
     }
 
-    /// Uses the granted permit, or takes one that is free now.
+    /// Uses the granted permit, or acquires one if the budget allows it now.
     fn charge(&mut self, bytes: usize, budget: &MemoryBudget) -> Option<MemoryPermit> {
         self.granted(bytes).or_else(|| budget.try_acquire_common(bytes))
     }
@@ -197,8 +197,8 @@ impl FrameReader {
         self.granted.take().filter(|permit| permit.bytes() == bytes)
     }
 
-    /// Takes a frame out of the read buffer. A short one is copied, because a request that waits long (a long poll)
-    /// would otherwise keep the whole buffer in memory.
+    /// Takes a frame out of the read buffer. A small frame is copied, because a long-running request (a long poll)
+    /// would otherwise pin the whole buffer.
     fn take_small(&mut self, size: usize) -> Bytes {
         self.chunk.advance(SIZE_LEN);
         if size <= COPIED_MAX {
@@ -233,9 +233,9 @@ impl FrameReader {
         filled
     }
 
-    /// Makes room in the read buffer behind an incomplete frame. If no frame of the buffer is in use, it is used again
-    /// or replaced by a wide one. Otherwise the next buffer is a short one, so that a few bytes of requests never hold
-    /// much memory.
+    /// Makes room in the read buffer after an incomplete frame. If none of the buffer's frames is in use, the buffer is
+    /// reused or replaced by a wide one. Otherwise the next buffer has the standard size, so that a few request bytes
+    /// never pin much memory.
     fn make_room(&mut self, budget: &MemoryBudget) {
         if self.wide && self.widened.is_none() {
             self.widened = budget.try_acquire_spare(WIDE_CHUNK_LEN);
@@ -258,23 +258,23 @@ impl FrameReader {
         }
     }
 
-    /// Longest frame, with its size field, that is received in the read buffer.
+    /// The largest frame, including its size field, that is received in the read buffer.
     fn chunk_limit(&self) -> usize {
         if self.widened.is_some() { WIDE_CHUNK_LEN } else { CHUNK_LEN }
     }
 }
 
 const SIZE_LEN: usize = size_of::<i32>();
-/// Size of the read buffer for peers that fill the usual one. It is charged to the memory budget, and only used if most
-/// of the budget is free.
+/// Size of the read buffer for peers that fill the standard one. It is charged to the memory budget, and only used if
+/// most of the budget is free.
 const WIDE_CHUNK_LEN: usize = 256 << 10;
 /// Frames up to this size are copied out of the read buffer.
 const COPIED_MAX: usize = 1 << 10;
-/// First size of a large frame's buffer.
+/// Initial size of a large frame's buffer.
 const LARGE_START: usize = 64 << 10;
 /// A large frame's buffer grows by this factor when it is full.
 const GROWTH: usize = 4;
-/// Largest buffer that is allocated at once because of earlier frames; larger frames always start small.
+/// Upper bound on the initial buffer size that earlier frames can justify.
 const PROVEN_MAX: usize = 4 << 20;
 
 #[cfg(test)]
@@ -288,7 +288,7 @@ mod tests {
         FrameReader::new(Arc::new(BufferPool::default()))
     }
 
-    /// Feeds `input` in pieces of `piece` bytes and lists what comes out.
+    /// Feeds `input` in pieces of `piece` bytes, and returns a description of each result.
     fn run(input: &[u8], piece: usize) -> Vec<String> {
         let budget = MemoryBudget::new(4 << 20);
         let mut reader = reader();
@@ -422,7 +422,7 @@ mod tests {
         };
         let sizes = [16_000; 20];
         assert_eq!(fills(&MemoryBudget::new(1 << 20), &sizes), (3, WIDE_CHUNK_LEN));
-        // Without free memory it keeps the usual buffer.
+        // Without spare budget, the reader keeps the standard buffer.
         assert_eq!(fills(&MemoryBudget::new(100_000), &sizes), (10, 0));
         assert_eq!(fills(&MemoryBudget::new(1 << 20), &[1_000; 20]), (1, 0));
     }

@@ -1,4 +1,4 @@
-//! TLS handshakes of accepted and outbound connections, within limits of time and of bytes.
+//! TLS handshakes for accepted and outbound connections, with time and size limits.
 
 use std::fmt;
 use std::io;
@@ -12,15 +12,15 @@ use tokio::net::TcpStream;
 
 use crate::transport::Socket;
 
-/// The most that a client may send before its handshake is done. rustls keeps it, in a buffer that then has at most 16 KiB.
-/// Chains of client certificates are the longest part; most have less than half of it.
+/// The maximum bytes that a client may send during the handshake. rustls buffers them, so its buffer stays within 16
+/// KiB. The client certificate chain is the largest part; most chains need less than half of the limit.
 const FROM_CLIENT_MAX: usize = 12 << 10;
-/// The same for a server, which also names the certificate authorities that it trusts, in up to 64 KiB.
+/// The same limit for a server, which may also send up to 64 KiB of trusted CA names.
 const FROM_SERVER_MAX: usize = 128 << 10;
-/// A ClientHello fits, also with a post-quantum key.
+/// Large enough for a ClientHello, even with a post-quantum key share.
 const HELLO_LEN: usize = 4 << 10;
 
-/// What is known of a connection's encryption, and of the client that its certificate names.
+/// A connection's TLS parameters and the client's certificate.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsPeer {
@@ -28,9 +28,9 @@ pub struct TlsPeer {
     pub protocol: &'static str,
     /// Cipher suite as Java prints it, for example `TLS_AES_256_GCM_SHA384`.
     pub cipher_suite: &'static str,
-    /// Distinguished name of the client's certificate as Java prints it, if it has shown one.
+    /// Distinguished name of the client's certificate as Java prints it, if the client presented one.
     pub name: Option<String>,
-    /// The client's certificate and those that it has sent with it, in DER; empty if it has shown none.
+    /// The client's certificate chain, in DER; empty if the client presented none.
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -54,12 +54,12 @@ impl TlsPeer {
     }
 }
 
-/// Why a handshake has failed.
+/// The reason for a failed handshake.
 #[derive(Debug)]
 pub(crate) enum HandshakeError {
-    /// One side does not accept the other.
+    /// One side rejected the other, or the handshake exceeded a limit.
     Refused(String),
-    /// The peer has closed the connection, or the network failed. It says nothing about certificates.
+    /// The peer closed the connection, or the network failed. This does not indicate a certificate problem.
     Lost(io::Error),
 }
 
@@ -78,7 +78,7 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// Does a handshake to its end, including what this side has to send last.
+/// Runs a handshake to completion, including sending this side's final message.
 pub(crate) async fn shake_hands(
     stream: &TcpStream,
     session: &mut rustls::Connection,
@@ -87,7 +87,8 @@ pub(crate) async fn shake_hands(
     within(patience, exchange(stream, session)).await
 }
 
-/// The listener's side of a handshake. A client that is silent has no session yet, and so takes little memory.
+/// The server side of a handshake. The session is created only once the client sends data, so a silent client uses
+/// little memory.
 pub(crate) async fn accept(
     stream: &TcpStream,
     tls: &ServerTls,
@@ -113,8 +114,9 @@ async fn within<T>(
     patience: Duration,
     handshake: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
-    let late =
-        || HandshakeError::Refused(format!("no handshake within {} ms", patience.as_millis()));
+    let late = || {
+        HandshakeError::Refused(format!("handshake timed out after {} ms", patience.as_millis()))
+    };
     tokio::time::timeout(patience, handshake).await.unwrap_or_else(|_| Err(late()))
 }
 
@@ -139,18 +141,18 @@ async fn exchange(
             None => continue,
         }
         if let Err(error) = session.process_new_packets() {
-            // Tells the peer what is wrong. If it cannot be sent now, the peer has to do without.
+            // Send the alert to the peer, on a best-effort basis.
             let _ = session.write_tls(&mut Socket(stream));
             return Err(HandshakeError::Refused(explain(&error)));
         }
         if session.is_handshaking() && received > most {
-            let reason = format!("the handshake is longer than {most} bytes");
+            let reason = format!("the handshake exceeds {most} bytes");
             return Err(HandshakeError::Refused(reason));
         }
     }
 }
 
-/// None if the socket was not ready after all.
+/// Returns `None` if the socket was not ready after all.
 fn passed(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(bytes) => Ok(Some(bytes)),
@@ -166,8 +168,8 @@ fn explain(error: &rustls::Error) -> String {
         rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
             "the peer does not speak TLS".to_owned()
         }
-        rustls::Error::AlertReceived(alert) => format!("the peer refuses: {alert:?}"),
-        rustls::Error::NoCertificatesPresented => "the client has no certificate".to_owned(),
+        rustls::Error::AlertReceived(alert) => format!("received fatal alert: {alert:?}"),
+        rustls::Error::NoCertificatesPresented => "the client presented no certificate".to_owned(),
         other => handshake_error_text(other),
     }
 }

@@ -1,8 +1,8 @@
 //! Threads for the TLS handshakes of one listener.
 //!
-//! A signature takes up to a few milliseconds, and after an outage thousands of clients want one at once. On the threads that
-//! serve requests, connected clients would wait behind all of them. Each listener has its own threads, so that a storm of
-//! clients does not hold up the connections among brokers.
+//! A signature takes up to a few milliseconds, and after an outage thousands of clients need one at once. If handshakes
+//! ran on the request threads, connected clients would queue behind all of them. Each listener has its own threads, so
+//! that a storm of clients does not delay inter-broker connections.
 
 use std::io;
 use std::sync::Arc;
@@ -15,21 +15,21 @@ use tokio::task::JoinSet;
 
 use crate::handshake::{HandshakeError, accept};
 
-/// The threads; they end when this is dropped.
+/// The handshake threads; they exit when the pool is dropped.
 #[derive(Debug)]
 pub(crate) struct HandshakePool {
     tls: Arc<ServerTls>,
     patience: Duration,
     handle: Handle,
-    /// Only `drop` takes it.
+    /// `None` only during `drop`.
     runtime: Option<Runtime>,
 }
 
-/// Each thread does some thousand handshakes a second.
+/// Each thread handles a few thousand handshakes per second.
 const THREADS_MAX: usize = 8;
 
 impl HandshakePool {
-    /// Starts threads for half of the cores, which leaves the other half to requests.
+    /// Starts threads for half of the cores, leaving the other half for requests.
     pub(crate) fn start(tls: Arc<ServerTls>, patience: Duration) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = Builder::new_multi_thread()
@@ -40,12 +40,13 @@ impl HandshakePool {
         Ok(Self { tls, patience, handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 
-    /// Does a handshake on these threads, and returns the socket to the caller's. Dropping the future closes the socket.
+    /// Runs a handshake on the pool, and moves the socket back to the caller's runtime. Dropping the future closes the
+    /// socket.
     pub(crate) async fn shake_hands(
         &self,
         stream: TcpStream,
     ) -> Result<(TcpStream, Box<rustls::Connection>), HandshakeError> {
-        // The socket moves too, so that its events wake no thread that serves requests.
+        // The socket moves to the pool's runtime too, so that its events do not wake request threads.
         let stream = stream.into_std()?;
         let (tls, patience) = (Arc::clone(&self.tls), self.patience);
         let handshake = async move {
@@ -53,11 +54,12 @@ impl HandshakePool {
             let session = accept(&stream, &tls, patience).await?;
             Ok::<_, HandshakeError>((stream.into_std()?, session))
         };
-        // A set aborts its task when it is dropped.
+        // A `JoinSet` aborts its task when dropped.
         let mut task = JoinSet::new();
         task.spawn_on(handshake, &self.handle);
         let ended = task.join_next().await.and_then(Result::ok);
-        let (stream, session) = ended.ok_or_else(|| io::Error::other("its task has ended"))??;
+        let (stream, session) = ended
+            .ok_or_else(|| io::Error::other("the handshake task was cancelled or panicked"))??;
         Ok((TcpStream::from_std(stream)?, session))
     }
 }

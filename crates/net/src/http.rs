@@ -1,7 +1,7 @@
-//! Documents of other servers, such as the keys of an identity provider: read from a file, or asked for over HTTP/1.1.
+//! Fetches documents such as an identity provider's JWKS, from a file or over HTTP/1.1.
 //!
-//! Each request has a connection of its own, within limits of time and size. Redirects are not followed, and proxies are
-//! not known.
+//! Each request uses a new connection, with time and size limits. Redirects are not followed, and proxies are not
+//! supported.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -24,20 +24,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::outbound::{ConnectError, connect_any, encrypt};
 use crate::transport::{Transport, split};
 
-/// The longest document that is read.
+/// The default size limit of a document, in bytes.
 const DOCUMENT_MAX: usize = 1 << 20;
 
-/// Where a document is, and how it is asked for.
+/// A document's location and the options for fetching it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     place: Place,
-    /// For `https`: certificates that are trusted, and perhaps one to show.
+    /// For `https`: the trusted certificates, and optionally a client certificate.
     pub tls: Option<Arc<ClientTls>>,
-    /// How long connecting may take.
+    /// The connect timeout.
     pub connect_timeout: Duration,
-    /// How long the answer may take after that.
+    /// The response timeout, which starts once connected.
     pub answer_timeout: Duration,
-    /// Bytes that the answer may have; 1 MiB at first.
+    /// Maximum response size in bytes; 1 MiB by default.
     pub answer_max: usize,
 }
 
@@ -48,60 +48,60 @@ enum Place {
         is_encrypted: bool,
         host: String,
         port: u16,
-        /// Host and port as the URL has them.
+        /// Host and port as written in the URL.
         authority: String,
         /// Path and query.
         path: String,
     },
 }
 
-/// A text is no URL of a document.
+/// An invalid document URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{url} cannot be used: {reason}")]
+#[error("invalid URL {url}: {reason}")]
 pub struct InvalidUrl {
-    /// The text.
+    /// The URL as given.
     pub url: String,
-    /// What is wrong with it.
+    /// Why the URL is invalid.
     pub reason: &'static str,
 }
 
-/// Why there is no document, or no answer.
+/// An error in fetching a document or sending a request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FetchError {
-    /// The file cannot be read.
-    #[error("the file cannot be read: {0}")]
+    /// Reading the file failed.
+    #[error("failed to read the file: {0}")]
     File(io::Error),
-    /// There is no connection.
+    /// Connecting failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The other side does not speak HTTP, or closes the connection.
-    #[error("it does not answer as a web server: {0}")]
+    /// The server does not speak HTTP, or closed the connection.
+    #[error("HTTP request failed: {0}")]
     Http(String),
-    /// The answer is no document.
-    #[error("it answers with status {0}{redirect}", redirect = redirect(*.0))]
+    /// The response status is not 200.
+    #[error("the server responded with status {0}{redirect}", redirect = redirect(*.0))]
     Status(u16),
-    /// The answer or the file is longer than [`Endpoint::answer_max`].
-    #[error("it is longer than {0} bytes")]
+    /// The response or the file is larger than [`Endpoint::answer_max`].
+    #[error("the content exceeds {0} bytes")]
     TooLong(usize),
-    /// The answer takes too long.
-    #[error("no answer within {} ms", .0.as_millis())]
+    /// The response timed out.
+    #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
 }
 
 const fn redirect(status: u16) -> &'static str {
     match status {
-        300..400 => ", a redirect, which is not followed: take the address that it leads to",
+        300..400 => "; redirects are not followed, so use the target URL",
         _ => "",
     }
 }
 
-/// An answer over HTTP. Its body may be secret and is not shown.
+/// An HTTP response. The body may be secret, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HttpAnswer {
-    /// Status, for example 200.
+    /// The status code, for example 200.
     pub status: u16,
-    /// What it says.
+    /// The response body.
     pub body: Bytes,
 }
 
@@ -111,7 +111,7 @@ impl fmt::Debug for HttpAnswer {
     }
 }
 
-/// Without the query, which may be long.
+/// Omits the query, which may be long.
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.place {
@@ -126,21 +126,21 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
-    /// Reads a URL that begins with `file:`, `http:` or `https:`.
+    /// Parses a `file:`, `http:` or `https:` URL.
     ///
     /// # Errors
-    /// It is none of these.
+    /// Fails if the URL is malformed or has another scheme.
     pub fn parse(url: &str) -> Result<Self, InvalidUrl> {
         let url = url.trim();
         let place = match url.split_once(':') {
             Some((scheme, path)) if scheme.eq_ignore_ascii_case("file") => Place::file(path),
             Some(_) => Place::http(url),
-            None => Err("it has no scheme, such as https:"),
+            None => Err("missing scheme, such as https:"),
         };
         place.map(Self::at).map_err(|reason| InvalidUrl { url: url.to_owned(), reason })
     }
 
-    /// A file by its path.
+    /// Creates an endpoint for a file path.
     pub fn file(path: impl Into<PathBuf>) -> Self {
         Self::at(Place::File(path.into()))
     }
@@ -156,24 +156,24 @@ impl Endpoint {
         }
     }
 
-    /// Whether it is a file on this machine.
+    /// Whether the endpoint is a local file.
     pub fn is_file(&self) -> bool {
         matches!(self.place, Place::File(_))
     }
 
-    /// Whether it is asked over TLS.
+    /// Whether the endpoint uses TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self.place, Place::Http { is_encrypted: true, .. })
     }
 
-    /// Whether it is on another machine and not asked over TLS, so that others on the way may read and change answers.
+    /// Whether the endpoint is remote and does not use TLS, so that responses can be read or altered in transit.
     pub fn is_exposed(&self) -> bool {
         let Place::Http { is_encrypted: false, host, .. } = &self.place else { return false };
         let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         host != "localhost" && !address.is_ok_and(|address| address.is_loopback())
     }
 
-    /// Reads the document.
+    /// Fetches the document.
     ///
     /// # Errors
     /// See [`FetchError`].
@@ -187,18 +187,18 @@ impl Endpoint {
         if answer.status == 200 { Ok(answer.body) } else { Err(FetchError::Status(answer.status)) }
     }
 
-    /// Sends a form, and returns the answer, whatever its status is.
+    /// Posts a form, and returns the response regardless of its status.
     ///
     /// # Errors
-    /// See [`FetchError`]. A file takes no forms.
+    /// See [`FetchError`]. Always fails for a file endpoint.
     pub async fn post(&self, authorization: &str, form: String) -> Result<HttpAnswer, FetchError> {
         self.submit(Some(authorization), form).await
     }
 
-    /// As [`Self::post`], also for a form that has the credentials in itself.
+    /// Like [`Self::post`], with an optional `Authorization` header, for forms that contain the credentials.
     ///
     /// # Errors
-    /// As [`Self::post`].
+    /// See [`Self::post`].
     pub async fn submit(
         &self,
         authorization: Option<&str>,
@@ -207,18 +207,19 @@ impl Endpoint {
         let mut request =
             Request::post(self.path()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(authorization) = authorization {
-            let mut authorization = HeaderValue::from_str(authorization)
-                .map_err(|_| FetchError::Http("the credentials cannot be sent".to_owned()))?;
+            let mut authorization = HeaderValue::from_str(authorization).map_err(|_| {
+                FetchError::Http("the credentials are not a valid header value".to_owned())
+            })?;
             authorization.set_sensitive(true);
             request = request.header(AUTHORIZATION, authorization);
         }
         self.exchange(request, form.into()).await
     }
 
-    /// Posts a body of any type with these headers, and returns the answer, whatever its status is.
+    /// Posts a body of any type with these headers, and returns the response regardless of its status.
     ///
     /// # Errors
-    /// As [`Self::post`].
+    /// See [`Self::post`].
     pub async fn send(
         &self,
         headers: &[(&str, &str)],
@@ -273,7 +274,7 @@ impl Endpoint {
         }
         let no_settings = || ConnectError::Insecure {
             host: host.to_owned(),
-            reason: "there are no settings for TLS".to_owned(),
+            reason: "TLS is not configured".to_owned(),
         };
         let tls = self.tls.as_ref().ok_or_else(no_settings)?;
         let session = encrypt(&stream, host, tls, self.connect_timeout).await?;
@@ -290,18 +291,18 @@ impl Place {
         if path.starts_with('/') {
             Ok(Self::File(path.into()))
         } else {
-            Err("a file needs its whole path, as in file:///etc/keys.json")
+            Err("a file URL needs an absolute path, as in file:///etc/keys.json")
         }
     }
 
     fn http(url: &str) -> Result<Self, &'static str> {
-        let uri: Uri = url.parse().map_err(|_| "it is no URL")?;
+        let uri: Uri = url.parse().map_err(|_| "malformed syntax")?;
         let is_encrypted = match uri.scheme_str() {
             Some("https") => true,
             Some("http") => false,
-            _ => return Err("it has to begin with https:, http: or file:"),
+            _ => return Err("the scheme must be https:, http: or file:"),
         };
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or("it has no host")?.to_owned();
+        let host = uri.host().filter(|host| !host.is_empty()).ok_or("missing host")?.to_owned();
         let port = uri.port_u16();
         let authority = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
         let port = port.unwrap_or(if is_encrypted { 443 } else { 80 });
@@ -335,18 +336,18 @@ async fn converse(
         })?;
         Ok(HttpAnswer { status: head.status.as_u16(), body: body.to_bytes() })
     };
-    // What goes wrong on the connection is told by the answer too.
+    // Connection errors also surface through the response future.
     let carried = async {
         let _ = connection.await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         answer = answer => answer,
-        () = carried => Err(FetchError::Http("the connection has ended".to_owned())),
+        () = carried => Err(FetchError::Http("the connection was closed".to_owned())),
     }
 }
 
-/// A connection as hyper wants it.
+/// Adapts a transport to the I/O traits that hyper needs.
 struct Stream(Transport);
 
 impl AsyncRead for Stream {
@@ -368,7 +369,7 @@ impl AsyncWrite for Stream {
         match &mut self.0 {
             Transport::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
             Transport::Tls(halves) => {
-                // Not more than one part is encrypted ahead of the socket.
+                // Encrypt at most one write ahead of the socket.
                 ready!(halves.1.poll_send(cx))?;
                 Poll::Ready(halves.1.seal(&[IoSlice::new(bytes)]))
             }
@@ -386,7 +387,7 @@ impl AsyncWrite for Stream {
         self.0.say_goodbye();
         match &mut self.0 {
             Transport::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            // The socket ends with the value.
+            // The socket is closed on drop.
             Transport::Tls(_) => Poll::Ready(Ok(())),
         }
     }
@@ -424,7 +425,7 @@ mod tests {
         }
     }
 
-    /// Answers one request, and returns it with what the client made of the answer.
+    /// Serves one request with the given response; returns the request and the client's result.
     async fn exchange(answer: &str) -> (String, Result<HttpAnswer, FetchError>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/token?a=b", listener.local_addr().unwrap());
@@ -466,7 +467,7 @@ mod tests {
         assert!(matches!(missing, Err(FetchError::File(_))), "{missing:?}");
     }
 
-    /// A store of the crate `tls`; every password is `secret`.
+    /// The path of a test store in the `tls` crate; every password is `secret`.
     fn store(name: &str) -> Option<PathBuf> {
         Some(format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR")).into())
     }
@@ -484,7 +485,7 @@ mod tests {
                 let session = rustls::ServerConnection::new(Arc::clone(&own)).unwrap();
                 let mut stream = rustls::StreamOwned::new(session, stream.unwrap());
                 let mut read = [0; 1_000];
-                // The second client does not trust this server, and leaves.
+                // The second client does not trust this server, and disconnects.
                 if stream.read(&mut read).is_ok() {
                     let body = "x".repeat(100_000);
                     let length = body.len();

@@ -1,16 +1,15 @@
-//! Listeners, frames, back-pressure and outbound connections for Kafka's protocol.
+//! Listeners, frames, back-pressure and outbound connections for the Kafka protocol.
 //!
-//! [`BoundListener`] owns a socket, [`Server`] accepts on several of them and runs one task for each connection. Frames
-//! go to a [`Service`]; its answers are sent in the order of the requests. One [`MemoryBudget`] limits the memory of
-//! all connections' requests: when it is used up, the server stops reading, and TCP slows the clients down.
-//! [`Outbound`] is the other direction: one connection to a peer, with correlation ids and pipelining.
+//! [`BoundListener`] owns a socket; [`Server`] accepts on several listeners and runs one task per connection. Frames
+//! are passed to a [`Service`], whose responses are sent in request order. One [`MemoryBudget`] limits the request
+//! memory of all connections: when it is exhausted, the server stops reading, and TCP slows the clients down.
+//! [`Outbound`] is the client side: one connection to a peer, with correlation ids and pipelining.
 //!
-//! [`Endpoint`] reads documents of other servers, from a file or over HTTP.
+//! [`Endpoint`] fetches documents from a file or over HTTP.
 //!
-//! Either direction is plain TCP or TLS; the settings of TLS are those of crate `ottla-tls`.
+//! Inbound and outbound connections use plain TCP or TLS; the TLS settings come from the `ottla-tls` crate.
 //!
-//! What this crate is not: it parses only the length of a frame and the correlation id of a response, and knows nothing
-//! of the requests.
+//! This crate does not interpret requests: it parses only the size of a frame and the correlation id of a response.
 
 #![doc = include_str!("../README.md")]
 

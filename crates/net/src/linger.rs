@@ -1,8 +1,8 @@
-//! Closes a connection such that the last answer still arrives.
+//! Lingering close: closes a connection so that the peer still receives the last response.
 //!
-//! If a socket is closed with unread input, or receives more later, the system resets the connection, and the peer
-//! loses answers that it has not read yet. So this side only ends its own direction (FIN), and discards what the peer
-//! still sends until it closes too. Time and bytes are limited: a peer that keeps sending is reset after all.
+//! If a socket is closed with unread input, or receives more later, the kernel resets the connection, and the peer
+//! loses the responses that it has not read yet. So this side only shuts down its write direction (FIN), and discards
+//! input until the peer closes too. Time and bytes are limited: a peer that keeps sending is eventually reset.
 
 use std::future::Future;
 use std::io;
@@ -16,7 +16,7 @@ use crate::transport::Transport;
 const BYTES_MAX: usize = 16 << 20;
 /// Time limit for the peer to close its side.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// The same during a shutdown of the server, which waits for its connections.
+/// The same limit during server shutdown, which waits for the connections.
 const TIME_MAX_STOPPING: Duration = Duration::from_millis(100);
 
 /// Waits until the peer closes, or the server starts to shut down.
@@ -33,7 +33,7 @@ pub(crate) async fn until_closed(stream: &mut Transport, stopping: impl Future<O
     .await;
 }
 
-/// For a shutdown of the server: waits only if the peer has sent something that was not read.
+/// For server shutdown: waits only if there is unread input from the peer.
 pub(crate) async fn in_a_hurry(stream: &mut Transport) {
     let mut one = [0];
     if !matches!(stream.tcp().try_read(&mut one), Ok(1)) || stream.shutdown().await.is_err() {
@@ -47,7 +47,7 @@ async fn discard(stream: &Transport) {
     let mut buffer = vec![0; 16 << 10];
     let mut left = BYTES_MAX;
     while stream.tcp().readable().await.is_ok() {
-        // What is encrypted is not opened, because it is not looked at.
+        // The input is discarded, so TLS data is not decrypted.
         match stream.tcp().try_read(&mut buffer) {
             Ok(read @ 1..) if read <= left => left -= read,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

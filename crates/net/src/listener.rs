@@ -1,4 +1,4 @@
-//! Binds listeners, with errors that say what to do.
+//! Binds listener sockets.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,35 +17,35 @@ use crate::handshake_pool::HandshakePool;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ListenerOptions {
-    /// Name of the listener (`PLAINTEXT`, `CONTROLLER`, ...); connections carry it.
+    /// Name of the listener (`PLAINTEXT`, `CONTROLLER`, ...); it is passed on to each connection.
     pub name: String,
-    /// Host name or address. Empty, `0.0.0.0` and `::` mean every address of both families, as with Java.
+    /// Host name or address. Empty, `0.0.0.0` and `::` mean all IPv4 and IPv6 addresses, as in Java.
     pub host: String,
-    /// Port; 0 takes any free one.
+    /// Port; 0 selects a free port.
     pub port: u16,
     /// `socket.listen.backlog.size`: connections that may wait to be accepted.
     pub backlog: u32,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the system (Kafka's -1).
+    /// `socket.receive.buffer.bytes`; `None` uses the OS default (Kafka's -1).
     pub receive_buffer: Option<usize>,
-    /// `socket.send.buffer.bytes`; `None` leaves it to the system (Kafka's -1).
+    /// `socket.send.buffer.bytes`; `None` uses the OS default (Kafka's -1).
     pub send_buffer: Option<usize>,
-    /// Listeners with the same number share the connection limits.
+    /// Listeners in the same group share the connection limits.
     pub group: u8,
-    /// Whether the shared limits do not hold up this listener's connections. This is for brokers, which must get
-    /// through when other clients have used up a limit; an idle connection of another client is closed instead.
+    /// Whether this listener is exempt from the shared limits. This is for inter-broker connections, which must succeed
+    /// even when clients have reached a limit; an idle client connection is closed instead.
     pub protected: bool,
-    /// Whether `0.0.0.0` and `::` mean only their own address family, because another listener has the same port in the
-    /// other one.
+    /// Whether `0.0.0.0` and `::` bind only their own address family, because another listener uses the same port in
+    /// the other family.
     pub one_family: bool,
-    /// Encrypts all connections of this listener. It can be reloaded while the listener runs; new connections use what it
-    /// has then.
+    /// Enables TLS for this listener. The settings can be reloaded while the listener runs, and then apply to new
+    /// connections.
     pub tls: Option<Arc<ServerTls>>,
-    /// How long a TLS handshake may take.
+    /// The TLS handshake timeout.
     pub handshake_max: Duration,
 }
 
 impl ListenerOptions {
-    /// A listener with Kafka's default buffers.
+    /// Creates options with Kafka's default buffer sizes.
     pub fn new(name: impl Into<String>, host: impl Into<String>, port: u16) -> Self {
         Self {
             name: name.into(),
@@ -63,12 +63,12 @@ impl ListenerOptions {
     }
 }
 
-/// Why a listener could not be opened.
+/// An error in binding a listener.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// The host has no address.
-    #[error("listener {listener}: host {host:?} cannot be resolved")]
+    /// The host name did not resolve.
+    #[error("listener {listener}: failed to resolve host {host:?}")]
     Unresolved {
         /// Name of the listener.
         listener: String,
@@ -78,14 +78,14 @@ pub enum BindError {
         #[source]
         source: io::Error,
     },
-    /// The address cannot be bound.
+    /// Binding the address failed.
     #[error("listener {listener}: cannot listen on {address}")]
     Refused {
         /// Name of the listener.
         listener: String,
         /// The address.
         address: SocketAddr,
-        /// The system's error.
+        /// The OS error.
         #[source]
         source: io::Error,
     },
@@ -100,31 +100,31 @@ pub struct BoundListener {
     also: Option<TcpListener>,
     pub(crate) address: SocketAddr,
     pub(crate) options: ListenerOptions,
-    /// Only a listener with TLS has one.
+    /// Present only for a TLS listener.
     pub(crate) handshakes: Option<Arc<HandshakePool>>,
 }
 
-/// Most file descriptors that connections leave free.
+/// The maximum number of file descriptors that are reserved for uses other than accepted connections.
 const HEADROOM_MAX: u64 = 128;
 
-/// Whether listeners pause, because another connection would take one of the descriptors that are left for files and
-/// outgoing connections.
+/// Whether listeners should stop accepting, because another connection would use a descriptor that is reserved for
+/// files and outbound connections.
 pub fn is_near_open_files_max() -> bool {
-    // Rust's runtime makes sure that the standard streams are open.
+    // The Rust runtime guarantees that the standard streams are open.
     ottla_sys::is_near_open_files_max(io::stderr(), |limit| (limit / 8).min(HEADROOM_MAX))
 }
 
 impl BoundListener {
-    /// Binds the address. Clients can connect from here on, and are served once the listener is passed to
+    /// Binds the address. Clients can connect from then on, and are served once the listener is passed to
     /// [`crate::Server::start`]. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The host is unknown or the address cannot be used; the text says what to do.
+    /// Fails if the host does not resolve or the address cannot be bound.
     pub fn bind(options: ListenerOptions) -> Result<Self, BindError> {
         let address = resolve(&options)?;
         let opened = open(&options, address).and_then(|socket| {
             let mut bound = socket.local_addr()?;
-            // The address is shown as configured, even if a socket of the other family serves both.
+            // Report the address as configured, even if a dual-stack socket serves it.
             if !options.host.is_empty() && address.ip().is_unspecified() {
                 bound.set_ip(address.ip());
             }
@@ -144,11 +144,11 @@ impl BoundListener {
         }
     }
 
-    /// Accepts a connection of either address family. An IPv4 client always has an IPv4 address, whichever socket
-    /// accepts it.
+    /// Accepts a connection of either address family. An IPv4 client is always reported with an IPv4 address, whichever
+    /// socket accepts it.
     ///
     /// # Errors
-    /// As `accept`: the connection is closed already, or the process has no free file descriptor.
+    /// Fails like `accept(2)`: the connection is already closed, or the process is out of file descriptors.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let accepted = match &self.also {
             None => self.socket.accept().await,
@@ -168,7 +168,7 @@ impl BoundListener {
         &self.name
     }
 
-    /// The bound address, with the real port.
+    /// The bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -184,15 +184,15 @@ fn resolve(options: &ListenerOptions) -> Result<SocketAddr, BindError> {
     };
     let mut found = (host, options.port).to_socket_addrs().map_err(unresolved)?;
     let none = || unresolved(io::Error::new(io::ErrorKind::NotFound, "no address"));
-    // A name such as localhost may have addresses of both families. IPv4 comes first, because every client tries it.
+    // A name such as localhost may resolve to both families. Prefer IPv4, because every client tries it.
     let all: Vec<SocketAddr> = found.by_ref().collect();
     let found = all.iter().find(|a| a.is_ipv4()).or_else(|| all.first()).copied();
     found.map(canonical).ok_or_else(none)
 }
 
-/// Also binds the second address of `localhost`, which is 127.0.0.1 and ::1: clients start with either, librdkafka with
-/// the latter. A machine may lack one of them. If another process has the port there, this is an error, unless any port
-/// will do.
+/// For `localhost`, also binds ::1 in addition to 127.0.0.1: clients may try either first, and librdkafka tries ::1. A
+/// machine may lack one of the two. It is an error if another process holds the port on ::1, unless the configured port
+/// is 0.
 fn other_family(
     options: &ListenerOptions,
     address: SocketAddr,
@@ -231,7 +231,7 @@ fn open(options: &ListenerOptions, address: SocketAddr) -> io::Result<TcpListene
     TcpListener::from_std(socket.into())
 }
 
-/// `only_v6` says whether an IPv6 socket serves IPv6 only; the system's `bindv6only` has no effect.
+/// `only_v6` sets whether an IPv6 socket serves only IPv6, overriding the system's `bindv6only`.
 fn new_socket(
     options: &ListenerOptions,
     address: SocketAddr,
@@ -243,7 +243,7 @@ fn new_socket(
     }
     // Lets a restarted broker bind although old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
-    // Accepted sockets inherit the receive buffer. It must be set before listening to count for the TCP window scale.
+    // Accepted sockets inherit the receive buffer size. It must be set before listening to affect the TCP window scale.
     if let Some(bytes) = options.receive_buffer {
         socket.set_recv_buffer_size(bytes)?;
     }
@@ -260,7 +260,7 @@ pub(crate) fn tune(stream: &TcpStream, options: &ListenerOptions) -> io::Result<
     socket.set_keepalive(true)?;
     match options.send_buffer {
         Some(bytes) => socket.set_send_buffer_size(bytes),
-        // The system's buffer grows to megabytes. A client that stops reading must not hold that much.
+        // The kernel's send buffer grows to megabytes. A client that stops reading must not hold that much.
         #[cfg(target_os = "linux")]
         None => socket.set_tcp_notsent_lowat(128 << 10),
         #[cfg(not(target_os = "linux"))]
@@ -268,7 +268,7 @@ pub(crate) fn tune(stream: &TcpStream, options: &ListenerOptions) -> io::Result<
     }
 }
 
-/// Converts ::ffff:1.2.3.4, which a socket of both families returns for IPv4 clients, to 1.2.3.4.
+/// Converts ::ffff:1.2.3.4, which a dual-stack socket returns for IPv4 clients, to 1.2.3.4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         ip @ IpAddr::V4(_) => SocketAddr::new(ip, address.port()),
@@ -296,8 +296,7 @@ mod tests {
 
     use super::*;
 
-    /// The address that a listener on this host sees for a client with a loopback address; none if the client cannot
-    /// connect.
+    /// The peer address that the listener sees for a client on a loopback address; `None` if the client cannot connect.
     async fn seen_from(listener: &BoundListener, from: IpAddr) -> Option<IpAddr> {
         let port = listener.address().port();
         let client = std::net::TcpStream::connect((from, port)).ok()?;
@@ -400,6 +399,6 @@ mod tests {
     #[tokio::test]
     async fn an_unknown_host_is_named() {
         let error = BoundListener::bind(ListenerOptions::new("A", "no such host", 1)).unwrap_err();
-        assert!(error.to_string().contains("\"no such host\" cannot be resolved"), "{error}");
+        assert!(error.to_string().contains("failed to resolve host \"no such host\""), "{error}");
     }
 }

@@ -1,7 +1,7 @@
-//! One connection to a peer: requests out, responses back in order, matched by correlation id.
+//! One connection to a peer: sends requests, and receives their responses in order, matched by correlation id.
 //!
-//! Several requests may be in flight. Cancelling a call is safe: its answer is read and dropped.
-//! It encodes nothing, negotiates no versions, and does not reconnect.
+//! Several requests may be in flight. Cancelling a call is safe: its response is read and dropped. This module does not
+//! encode requests, negotiate versions or reconnect.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -34,16 +34,16 @@ use crate::transport::{TlsWriter, split};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct OutboundOptions {
-    /// How long connecting may take, over all addresses of the host.
+    /// The connect timeout, across all addresses of the host.
     pub connect_timeout: Duration,
-    /// Largest response that is read, in bytes.
+    /// Maximum response size, in bytes.
     pub response_size_max: usize,
-    /// Requests that may wait to be written.
+    /// Maximum number of requests queued for writing.
     pub queued_max: usize,
-    /// The connection ends when the peer's system has not acknowledged data for this time; `None` leaves it to the
-    /// system, which waits many minutes. Without effect on systems without TCP_USER_TIMEOUT.
+    /// The connection is closed if sent data stays unacknowledged for this long (TCP_USER_TIMEOUT); `None` uses the OS
+    /// default of many minutes. No effect on systems without that option.
     pub unacknowledged_max: Option<Duration>,
-    /// Encrypts the connection, and checks that the peer is the host that was asked for.
+    /// Enables TLS, and verifies that the peer is the requested host.
     pub tls: Option<Arc<ClientTls>>,
 }
 
@@ -59,56 +59,56 @@ impl Default for OutboundOptions {
     }
 }
 
-/// Why there is no connection.
+/// An error in connecting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The host name has no address.
-    #[error("{host}:{port} cannot be resolved")]
+    /// The host name did not resolve.
+    #[error("failed to resolve {host}:{port}")]
     Unresolved {
-        /// Host as asked for.
+        /// The requested host.
         host: String,
-        /// Port as asked for.
+        /// The requested port.
         port: u16,
         /// The resolver's error.
         #[source]
         source: io::Error,
     },
     /// No address of the host accepts connections.
-    #[error("{address} refuses the connection")]
+    #[error("failed to connect to {address}")]
     Refused {
         /// The address tried last.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         #[source]
         source: io::Error,
     },
-    /// No address of the host answered in time.
-    #[error("{host}:{port} did not answer within {} ms", timeout.as_millis())]
+    /// No address of the host responded in time.
+    #[error("timed out connecting to {host}:{port} after {} ms", timeout.as_millis())]
     TimedOut {
-        /// Host as asked for.
+        /// The requested host.
         host: String,
-        /// Port as asked for.
+        /// The requested port.
         port: u16,
         /// The timeout.
         timeout: Duration,
     },
-    /// The host answers, but there is no encrypted connection: one side does not accept the other.
-    #[error("no TLS connection to {host}: {reason}")]
+    /// The host is reachable, but the TLS handshake failed.
+    #[error("TLS handshake with {host} failed: {reason}")]
     Insecure {
-        /// Host as asked for.
+        /// The requested host.
         host: String,
-        /// What was wrong, for example with the host's certificate.
+        /// The reason, for example a problem with the host's certificate.
         reason: String,
     },
 }
 
-/// Why a call has no response. After any of these but `Encode` the connection is unusable.
+/// The error of a call. After any error other than `Encode`, the connection is unusable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The request could not be encoded; nothing was sent.
-    #[error("the request cannot be encoded: {0}")]
+    /// Encoding the request failed; nothing was sent.
+    #[error("failed to encode the request: {0}")]
     Encode(String),
     /// The peer closed the connection, or it was closed after an earlier failure.
     #[error("{peer} closed the connection")]
@@ -121,19 +121,19 @@ pub enum CallError {
     Io {
         /// The peer.
         peer: SocketAddr,
-        /// What the system said.
+        /// The OS error message.
         message: String,
     },
-    /// The peer sent something that is not Kafka's protocol.
-    #[error("{peer} does not speak Kafka's protocol here: {reason}")]
+    /// The peer violated the Kafka protocol.
+    #[error("Kafka protocol error from {peer}: {reason}")]
     Protocol {
         /// The peer.
         peer: SocketAddr,
-        /// What was wrong.
+        /// A description of the violation.
         reason: String,
     },
-    /// No answer came in time. As in Kafka's clients, the connection is closed.
-    #[error("{peer} did not answer within {} ms", timeout.as_millis())]
+    /// The request timed out. As in Kafka's clients, the connection is closed.
+    #[error("request to {peer} timed out after {} ms", timeout.as_millis())]
     TimedOut {
         /// The peer.
         peer: SocketAddr,
@@ -197,7 +197,7 @@ impl Drop for Inner {
 }
 
 impl Outbound {
-    /// Connects to the first address of `host` that accepts.
+    /// Connects to the first address of `host` that accepts the connection.
     ///
     /// # Errors
     /// See [`ConnectError`].
@@ -215,10 +215,10 @@ impl Outbound {
         }
     }
 
-    /// Takes over a stream that is connected to `host`, and encrypts it if the options say so.
+    /// Takes over a stream that is connected to `host`, and starts TLS if the options enable it.
     ///
     /// # Errors
-    /// [`ConnectError::Insecure`].
+    /// Returns [`ConnectError::Insecure`] if the TLS handshake fails.
     pub async fn over(
         stream: TcpStream,
         host: &str,
@@ -231,8 +231,8 @@ impl Outbound {
         Ok(Self::start(peer, reader, Writer::Tls(writer), options))
     }
 
-    /// Takes over a connected stream without encryption, whatever the options say of it; see [`Self::over`]. Must be
-    /// called inside a tokio runtime.
+    /// Takes over a connected stream without TLS, ignoring the `tls` option; see [`Self::over`]. Must be called inside
+    /// a tokio runtime.
     pub fn from_stream(stream: TcpStream, options: &OutboundOptions) -> Self {
         let peer = tune(&stream, options);
         let (reader, writer) = stream.into_split();
@@ -351,7 +351,7 @@ impl State {
 
 /// Sets the options of a connected socket, and returns the peer's address.
 fn tune(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr {
-    // Small requests must not wait for the answers to earlier ones. If the option cannot be set, they are only slower.
+    // Disable Nagle's algorithm, so that small requests are not delayed. A failure here only costs latency.
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     if let Some(most) = options.unacknowledged_max {
@@ -361,7 +361,7 @@ fn tune(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr {
     canonical(peer)
 }
 
-/// The direction to the peer.
+/// The write half of the connection.
 enum Writer {
     Plain(OwnedWriteHalf),
     Tls(TlsWriter),
@@ -378,7 +378,7 @@ impl Writer {
     }
 }
 
-/// Begins TLS on a stream that is connected to `host`.
+/// Starts TLS on a stream that is connected to `host`.
 pub(crate) async fn encrypt(
     stream: &TcpStream,
     host: &str,
@@ -387,7 +387,7 @@ pub(crate) async fn encrypt(
 ) -> Result<rustls::Connection, ConnectError> {
     let insecure = |reason| ConnectError::Insecure { host: host.to_owned(), reason };
     let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = name.try_into().map_err(|_| insecure("this is no name of a host".to_owned()))?;
+    let name = name.try_into().map_err(|_| insecure("invalid host name".to_owned()))?;
     let session = ClientConnection::new(tls.config(), name);
     let mut session: rustls::Connection =
         session.map_err(|error| insecure(error.to_string()))?.into();
@@ -399,19 +399,20 @@ pub(crate) async fn encrypt(
     Ok(session)
 }
 
-/// Only this side knows why it rejects a server, and a node retries without reporting each error.
+/// Logs at a limited rate, because only this side knows why it rejected the server, and nodes retry without logging
+/// each error.
 fn log_failed_handshake(host: &str, reason: &str) {
     const INTERVAL: Duration = Duration::from_secs(10);
     static LOGGED: Mutex<Option<std::time::Instant>> = Mutex::new(None);
     let mut logged = LOGGED.lock();
     if logged.is_none_or(|at| INTERVAL <= at.elapsed()) {
         *logged = Some(std::time::Instant::now());
-        tracing::warn!(host, reason, "TLS handshake of an outgoing connection failed");
+        tracing::warn!(host, reason, "TLS handshake failed on an outbound connection");
     }
 }
 
-/// Tries every address of the host. Each gets its share of the timeout, so that one that does not answer leaves time
-/// for the others.
+/// Tries every address of the host. The timeout is split evenly, so that an unresponsive address leaves time for the
+/// others.
 pub(crate) async fn connect_any(
     host: &str,
     port: u16,
@@ -452,7 +453,7 @@ async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, s
             return state.fail(Failure::Io(error.to_string()));
         }
         if state.closed.load(Relaxed) {
-            // The reading task has ended since the request was registered, so no answer would be delivered.
+            // The reader task has exited since the request was registered, so no response would be delivered.
             return state.fail(Failure::Closed);
         }
     }
@@ -460,7 +461,7 @@ async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, s
 
 async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, state: Arc<State>) {
     let mut reader = FrameReader::new(Arc::new(BufferPool::default()));
-    // The caller limits the requests, and so the responses; this budget is never used up.
+    // The caller limits the requests, and hence the responses; this budget is never exhausted.
     let budget = MemoryBudget::new(usize::MAX);
     loop {
         match reader.next(size_max, &budget) {
@@ -484,20 +485,20 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
     }
 }
 
-/// Kafka answers in request order, so the response belongs to the oldest request.
+/// Kafka responds in request order, so the response belongs to the oldest request.
 fn deliver(state: &State, frame: Bytes) -> Result<(), String> {
     let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
     let Some(correlation) = correlation else {
-        return Err("a response without correlation id".to_owned());
+        return Err("response without a correlation id".to_owned());
     };
     let Some(oldest) = state.pending.lock().pop_front() else {
-        return Err(format!("response {correlation} that was not asked for"));
+        return Err(format!("unsolicited response with correlation id {correlation}"));
     };
     if oldest.correlation != correlation {
         let expected = oldest.correlation;
-        return Err(format!("response {correlation} instead of {expected}"));
+        return Err(format!("response has correlation id {correlation}, expected {expected}"));
     }
-    // The caller may no longer wait.
+    // The caller may have stopped waiting.
     let _ = oldest.answer.send(frame);
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! Output of one connection: queued answers, written with as few system calls as possible.
+//! The output of one connection: queued frames, written with as few system calls as possible.
 //!
 //! Bytes are sent with vectored writes. Before a file range they are sent with MSG_MORE, so that the header of a Fetch
-//! answer and its first records share a packet. The kernel sends file ranges without copying them through this process,
-//! where the platform supports it. With TLS they are read into a buffer and encrypted together with what is around them.
+//! response and its first records share a packet. File ranges are sent zero-copy where the platform supports it. With
+//! TLS they are read into a buffer and encrypted together with the preceding bytes.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -22,7 +22,7 @@ use crate::transport::TlsWriter;
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     queue: VecDeque<Item>,
-    /// Bytes of the queue that are encrypted and not yet sent.
+    /// Bytes at the front of the queue that are encrypted but not yet sent.
     sealed: usize,
 }
 
@@ -42,7 +42,7 @@ impl Output {
     pub(crate) fn push_frame(&mut self, parts: Parts) -> io::Result<()> {
         let len: usize = parts.iter().map(Part::len).sum();
         let size = i32::try_from(len)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "answer above 2 GiB"))?;
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "frame exceeds 2 GiB"))?;
         self.queue.push_back(Item::Size { prefix: size.to_be_bytes(), sent: 0 });
         self.queue.extend(parts.into_iter().filter(|part| !part.is_empty()).map(
             |part| match part {
@@ -77,8 +77,8 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
-    /// As [`Self::poll_flush`], with TLS. A part of the queue is encrypted when the one before it is sent, so that a
-    /// client that does not read costs no more than that part.
+    /// Like [`Self::poll_flush`], with TLS. Each chunk is encrypted only after the previous one is sent, so that a
+    /// client that does not read costs at most one chunk.
     pub(crate) fn poll_seal(
         &mut self,
         cx: &mut Context<'_>,
@@ -97,7 +97,7 @@ impl Output {
         }
     }
 
-    /// Encrypts up to [`PIECE_LEN`] bytes: what is queued up to the first file range, and the beginning of that.
+    /// Encrypts up to [`PIECE_LEN`] bytes: the queued bytes before the first file range, and the start of that range.
     fn seal_next(&self, writer: &TlsWriter) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let (mut used, mut room) = (0, PIECE_LEN);
@@ -194,7 +194,7 @@ fn send_file(stream: &TcpStream, range: &FileRange) -> io::Result<usize> {
 /// The error for a file that is shorter than its range. The connection must be closed, because the frame's size is
 /// already sent.
 fn truncated() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "file ended before the promised range")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "file ended before the end of the requested range")
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -211,5 +211,5 @@ fn send_flags(_more: bool) -> i32 {
 
 /// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
-/// Maximum number of bytes of a file in one call, so that one answer does not occupy its thread for long.
+/// Maximum file bytes per system call, so that one response does not occupy its thread for long.
 const FILE_STEP: usize = 1 << 20;

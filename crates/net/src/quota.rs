@@ -1,32 +1,32 @@
-//! Connection limits: how many connections a broker, a listener and an address may have, and how fast new ones may be
-//! created (KIP-402, KIP-612).
+//! Connection quotas: how many connections a broker, a listener and an IP address may have, and how fast new
+//! connections may be created (KIP-402, KIP-612).
 //!
-//! Pure: the time is passed in, and the result says which connections wait or are closed; [`crate::server`] does that.
+//! This module has no side effects: the time is passed in, and the result states which connections must wait or be
+//! closed; [`crate::server`] acts on it.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Limits on the connections of a server; they may change while it runs. The default has none.
+/// A server's connection limits; they may change while it runs. The default is unlimited.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConnectionLimits {
     /// `max.connections`, for all listeners of one [group](crate::ListenerOptions::group); further connections wait.
     pub total_max: usize,
-    /// `max.connections.per.ip`: further connections are closed at once.
+    /// `max.connections.per.ip`: further connections are closed immediately.
     pub per_ip_max: usize,
     /// `max.connections.per.ip.overrides`.
     pub per_ip_overrides: HashMap<IpAddr, usize>,
-    /// `connection_creation_rate` by address: connections beyond it are closed.
+    /// `connection_creation_rate` by IP address: connections above the rate are closed.
     pub ip_rates: HashMap<IpAddr, u32>,
-    /// The same for all other addresses.
+    /// The default rate for all other IP addresses.
     pub ip_rate_default: Option<u32>,
-    /// `max.connection.creation.rate`: new connections a second on all listeners of a group.
+    /// `max.connection.creation.rate`: new connections per second across all listeners of a group.
     pub rate_max: u32,
-    /// Limits of single listeners, by name.
+    /// Per-listener limits, by listener name.
     pub listeners: HashMap<String, ListenerLimits>,
-    /// The time over which rates are averaged: `quota.window.num`, less the current sample, times
-    /// `quota.window.size.seconds`.
+    /// The window over which rates are averaged: (`quota.window.num` - 1) times `quota.window.size.seconds`.
     pub rate_window: Duration,
 }
 
@@ -63,13 +63,13 @@ impl Default for ConnectionLimits {
 /// Kafka's default, the largest int, means no limit.
 const NO_RATE: u32 = i32::MAX.unsigned_abs();
 
-/// A listener, with what the limits depend on.
+/// The properties of a listener that the limits depend on.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     pub(crate) name: String,
-    /// Listeners with the same number share `total_max`, `rate_max` and the limits of addresses.
+    /// Listeners in the same group share `total_max`, `rate_max` and the per-IP limits.
     pub(crate) group: u8,
-    /// Neither `total_max` nor `rate_max` holds up its connections.
+    /// Whether the listener is exempt from `total_max` and `rate_max`.
     pub(crate) protected: bool,
 }
 
@@ -80,27 +80,27 @@ struct Counted {
     ip: IpAddr,
 }
 
-/// Verdict of the rate limits on a new connection.
+/// The rate limits' decision on a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// It may be served after a pause.
+    /// Serve the connection after this delay.
     After(Duration),
-    /// Its address has created too many; it is closed after a pause.
+    /// The IP address has exceeded its rate; close the connection after this delay.
     Closed(Duration),
 }
 
-/// Verdict of the count limits on a new connection.
+/// The count limits' decision on a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// It is open and counted; `excess` others must be closed for it.
+    /// The connection is admitted and counted; `excess` other connections must be closed to make room.
     Open { excess: usize },
-    /// Its address has too many connections.
+    /// The IP address has too many connections.
     Refused,
-    /// There are too many connections; try again when one has ended.
+    /// There are too many connections; retry when one has closed.
     Full,
 }
 
-/// The connections of a server, and the recent rates of new ones.
+/// Tracks a server's connection counts and connection creation rates.
 #[derive(Debug)]
 pub(crate) struct Quota {
     limits: ConnectionLimits,
@@ -110,7 +110,7 @@ pub(crate) struct Quota {
     per_ip: HashMap<(u8, IpAddr), usize>,
     gate_pace: Vec<Pace>,
     group_pace: HashMap<u8, Pace>,
-    /// Rates of addresses with a limit that have connected recently.
+    /// Rate limiters of the rate-limited IP addresses that have connected recently.
     ip_pace: HashMap<IpAddr, Pace>,
 }
 
@@ -132,7 +132,7 @@ impl Quota {
         self.limits = limits;
     }
 
-    /// The index of a listener that is added. One that comes back has its old index and group.
+    /// Adds a listener and returns its index. A re-added listener keeps its previous index and group.
     pub(crate) fn add_gate(&mut self, gate: Gate) -> usize {
         self.gates.iter().position(|known| known.name == gate.name).unwrap_or_else(|| {
             self.gates.push(gate);
@@ -158,7 +158,7 @@ impl Quota {
         if over.is_zero() { Arrival::After(self.pause(gate, now)) } else { Arrival::Closed(over) }
     }
 
-    /// How long the address must wait for a new connection. If that is zero, this connection is counted.
+    /// How long the IP address must wait for a new connection. If that is zero, this connection is counted.
     fn over_rate_of_ip(&mut self, ip: IpAddr, now: Duration) -> Duration {
         let Some(rate_max) = self.limits.ip_rates.get(&ip).copied().or(self.limits.ip_rate_default)
         else {
@@ -176,7 +176,7 @@ impl Quota {
         over
     }
 
-    /// How long a connection must wait for the rate limits of its listener and of the group.
+    /// How long a connection must wait for the rate limits of its listener and listener group.
     fn pause(&mut self, gate: usize, now: Duration) -> Duration {
         let Some(Gate { name, group, protected }) = self.gates.get(gate) else {
             return Duration::ZERO;
@@ -184,7 +184,7 @@ impl Quota {
         let window = self.limits.rate_window;
         let of_gate = self.limits.listeners.get(name).copied().unwrap_or_default().rate_max;
         let own = self.gate_pace.get_mut(gate).map(|pace| pace.arrived(of_gate, window, now));
-        // As in Kafka, connections between brokers count towards the rate, but are not held up.
+        // As in Kafka, inter-broker connections count towards the rate, but are not throttled.
         let pace = self.group_pace.entry(*group).or_default();
         let shared = pace.arrived(self.limits.rate_max, window, now);
         own.unwrap_or_default().max(if *protected { Duration::ZERO } else { shared })
@@ -220,7 +220,7 @@ impl Quota {
     pub(crate) fn leave(&mut self, id: u64) {
         let Some(Counted { gate, ip }) = self.connections.remove(&id) else { return };
         if let Some(count) = self.per_gate.get_mut(gate) {
-            assert!(0 < *count, "a listener lost more connections than it had");
+            assert!(0 < *count, "a listener's connection count underflowed");
             *count -= 1;
         }
         let Some(group) = self.gates.get(gate).map(|gate| gate.group) else { return };
@@ -241,7 +241,7 @@ impl Quota {
         groups.into_iter().map(over).filter(|(_, excess)| 0 < *excess).collect()
     }
 
-    /// Whether a connection may be closed in favour of others of this group. Those of a protected listener may not.
+    /// Whether a connection may be closed to make room in this group. Connections of a protected listener may not.
     pub(crate) fn may_go(&self, id: u64, group: u8) -> bool {
         let gate = self.connections.get(&id).and_then(|counted| self.gates.get(counted.gate));
         gate.is_some_and(|gate| gate.group == group && !gate.protected)
@@ -253,11 +253,11 @@ impl Quota {
     }
 }
 
-/// A rate limit over a window. As many connections as the rate allows in a whole window may come at once, further ones
-/// only at the rate itself. Kafka's average over its samples has the same effect.
+/// A rate limiter over a window. A burst may use the allowance of a full window; further connections are admitted at
+/// the rate. Kafka's sampled average has the same effect.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pace {
-    /// The time at which the connections so far would have ended if they had come exactly at the rate.
+    /// The time by which all connections so far would have been admitted at exactly the rate.
     level: Duration,
 }
 
@@ -267,19 +267,19 @@ impl Pace {
             self.level = Duration::ZERO;
             return Duration::ZERO;
         }
-        // Kafka's longest pause is one sample of a second, so a rate of zero acts like one connection a second.
+        // Kafka throttles for at most one sample of one second, so a rate of zero acts like one connection per second.
         let each = Duration::from_secs(1) / rate_max.max(1);
         self.level = self.level.max(now) + each;
-        // After a limit was raised, connections do not wait for what exceeded the lower one.
+        // Cap the backlog, so that after a limit is raised, connections do not wait for the excess over the old limit.
         self.level = self.level.min(now + window + PAUSE_MAX);
         self.level.saturating_sub(now + window).min(PAUSE_MAX)
     }
 }
 
-/// Maximum number of addresses whose rates are kept; beyond that, those without recent connections are removed.
+/// Maximum number of IP addresses whose rates are tracked; beyond that, those without recent connections are removed.
 const PACES_MAX: usize = 10_000;
 
-/// Longest time that the rate limits hold up one connection.
+/// The maximum time for which the rate limits delay one connection.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -294,7 +294,7 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    /// Listeners for clients, for brokers, and a controller listener with counts of its own.
+    /// A client listener, an inter-broker listener, and a controller listener in a separate group.
     fn quota(change: impl FnOnce(&mut ConnectionLimits)) -> Quota {
         let mut limits = ConnectionLimits::default();
         change(&mut limits);
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(quota.enter(4, 1, ip(1)), Entry::Open { excess: 1 });
         assert_eq!([1, 2, 4].map(|id| quota.may_go(id, 0)), [true, true, false]);
         assert_eq!(quota.excess(), [(0, 1)]);
-        assert_eq!(quota.enter(5, 2, ip(1)), OPEN, "controllers count for themselves");
+        assert_eq!(quota.enter(5, 2, ip(1)), OPEN, "the controller listener is counted separately");
         quota.leave(1);
         quota.leave(1);
         assert_eq!((quota.count(), quota.excess()), (3, vec![]));
@@ -360,7 +360,11 @@ mod tests {
         assert_eq!(burst, [Duration::ZERO; 50]);
         assert_eq!(quota.pause(0, at(1000)), at(200));
         assert_eq!(quota.pause(0, at(1200)), at(200));
-        assert_eq!(quota.pause(1, at(1200)), Duration::ZERO, "a broker is not held up");
+        assert_eq!(
+            quota.pause(1, at(1200)),
+            Duration::ZERO,
+            "inter-broker connections are not throttled"
+        );
         assert_eq!(quota.pause(0, at(1200)), at(600));
         assert_eq!(quota.pause(2, at(1200)), Duration::ZERO, "another group");
         assert_eq!(quota.pause(0, at(12_000)), Duration::ZERO);
@@ -393,7 +397,7 @@ mod tests {
         let (on, away) = (Arrival::After(at(0)), Arrival::Closed(at(1000)));
         assert_eq!(come, [on, on, away, away]);
         assert_eq!(quota.arrived(0, ip(2), at(5000)), on, "another address");
-        // Refused connections do not count.
+        // Rejected connections are not counted.
         assert_eq!(quota.arrived(0, ip(1), at(6000)), on);
         assert_eq!(quota.arrived(0, ip(1), at(6000)), away);
     }

@@ -1,5 +1,5 @@
-//! The server: accepts on its listeners within the connection limits, runs one task for each
-//! connection, and drains them when it stops.
+//! The server: accepts connections within the connection limits, runs one task per connection, and drains them on
+//! shutdown.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,21 +25,21 @@ use crate::service::{ConnectionContext, Service};
 use crate::stats::NetStats;
 use crate::transport::{Transport, split};
 
-/// Options of a server. The defaults are Kafka's where clients can notice them.
+/// Options of a server. The defaults match Kafka's wherever clients can observe them.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ServerOptions {
-    /// `socket.request.max.bytes`: largest frame.
+    /// `socket.request.max.bytes`: the maximum frame size.
     pub frame_size_max: usize,
-    /// Maximum number of requests of one connection in flight; further ones are not read.
+    /// Maximum number of in-flight requests per connection; further requests are not read.
     pub in_flight_max: usize,
-    /// Connection limits at the start.
+    /// The initial connection limits.
     pub connections: ConnectionLimits,
     /// `connections.max.idle.ms`.
     pub idle_max: Duration,
-    /// Time without progress after which a connection with an incomplete frame that holds memory is closed.
+    /// How long an incomplete frame may hold memory without progress before its connection is closed.
     pub stall_max: Duration,
-    /// Memory for requests of all connections; may be shared by several servers.
+    /// The request memory budget for all connections; may be shared by several servers.
     pub budget: MemoryBudget,
     /// Counters of all connections.
     pub stats: Arc<NetStats>,
@@ -62,12 +62,12 @@ impl Default for ServerOptions {
 /// Result of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainReport {
-    /// Connections that were closed with unanswered requests, because the time was up.
+    /// Connections that were closed with requests still in flight, because the timeout expired.
     pub cut: usize,
 }
 
-/// A running server. Dropping it closes its connections at once; [`Server::shutdown`] answers the requests in flight
-/// first.
+/// A running server. Dropping it closes its connections immediately; [`Server::shutdown`] completes the in-flight
+/// requests first.
 #[derive(Debug)]
 pub struct Server {
     addresses: Vec<(Arc<str>, SocketAddr)>,
@@ -89,7 +89,8 @@ impl Server {
         Self::start_within(listeners, service, options, &limits)
     }
 
-    /// As [`Server::start`], with limits that were made for these listeners and may have changed since.
+    /// Like [`Server::start`], with a limits handle that was created for these listeners and may have been updated
+    /// since.
     pub fn start_within<S: Service>(
         listeners: Vec<BoundListener>,
         service: Arc<S>,
@@ -138,7 +139,7 @@ impl Server {
         Self { addresses, stats, budget, draining, listeners: handle, open }
     }
 
-    /// Names of the listeners that it was started with, and the addresses that they were bound to.
+    /// The names and bound addresses of the listeners that the server was started with.
     pub fn addresses(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses
     }
@@ -148,7 +149,7 @@ impl Server {
         &self.stats
     }
 
-    /// The memory budget of the requests.
+    /// The request memory budget.
     pub fn budget(&self) -> &MemoryBudget {
         &self.budget
     }
@@ -163,12 +164,12 @@ impl Server {
         self.listeners.clone()
     }
 
-    /// Stops accepting and reading, waits until the requests in flight are answered, and closes the remaining
-    /// connections after `patience`.
+    /// Stops accepting and reading, waits for the in-flight requests to complete, and closes the remaining connections
+    /// after `patience`.
     pub async fn shutdown(self, patience: Duration) -> DrainReport {
         self.draining.send_replace(true);
         for acceptor in self.listeners.stop() {
-            // The port is free once the task with its socket has ended.
+            // The port is free once the task that owns the socket has exited.
             let _ = acceptor.await;
         }
         let _ = tokio::time::timeout(patience, self.open.none_left()).await;
@@ -188,7 +189,7 @@ impl Drop for Server {
 pub struct LimitsHandle(Arc<OpenConnections>);
 
 impl LimitsHandle {
-    /// The limits of a server that is not started yet; see [`Server::start_within`].
+    /// Creates the limits for a server that has not started yet; see [`Server::start_within`].
     pub fn new(listeners: &[BoundListener], limits: ConnectionLimits) -> Self {
         Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(gate).collect())))
     }
@@ -204,8 +205,8 @@ impl LimitsHandle {
         open.filter_map(|open| open.task.as_ref()).for_each(JoinHandle::abort);
     }
 
-    /// Applies these limits from now on. If there are more connections than a smaller `total_max` allows, those without
-    /// traffic for the longest time are closed, as in Kafka.
+    /// Applies new limits. If a lower `total_max` is exceeded, the least recently active connections are closed, as in
+    /// Kafka.
     pub fn set(&self, limits: ConnectionLimits) {
         let mut table = self.0.table.lock();
         table.quota.set_limits(limits);
@@ -227,13 +228,13 @@ fn gate(listener: &BoundListener) -> Gate {
 struct OpenConnections {
     table: Mutex<Table>,
     changed: Notify,
-    /// Start of the time that is passed to the quota.
+    /// The origin of the times that are passed to the quotas.
     began: Instant,
-    /// Permits for refused connections that are closed after a pause.
+    /// Permits for rejected connections that are closed after a delay.
     turned_away: Arc<Semaphore>,
 }
 
-/// Maximum number of refused connections that are open at once, on all listeners together.
+/// Maximum number of rejected connections that are open at once, across all listeners.
 const TURNED_AWAY_MAX: usize = 1_000;
 
 #[derive(Debug)]
@@ -250,9 +251,9 @@ struct Open {
 }
 
 impl Table {
-    /// Closes connections of the group, those without traffic for the longest time first.
+    /// Closes `count` connections of the group, least recently active first.
     fn close_quiet(&mut self, group: u8, count: usize) {
-        // The usual case, which must not cost more with every open connection.
+        // The common case, whose cost must not grow with the number of open connections.
         if count == 0 {
             return;
         }
@@ -261,10 +262,13 @@ impl Table {
         all.retain(|(_, id)| self.quota.may_go(*id, group));
         all.sort_unstable();
         for (_, id) in all.into_iter().take(count) {
-            // Removed from the counts now, because its task may take a moment to end.
+            // Removed from the counts now, because its task may take a moment to exit.
             self.quota.leave(id);
             if let Some(task) = self.open.get(&id).and_then(|open| open.task.as_ref()) {
-                tracing::debug!(connection = id, "closed for others: max.connections");
+                tracing::debug!(
+                    connection = id,
+                    "closing the least recently used connection to stay within max.connections"
+                );
                 task.abort();
             }
         }
@@ -282,8 +286,8 @@ impl OpenConnections {
         }
     }
 
-    /// Waits until the limits allow the connection, and counts it. If its address has reached its limit, returns after
-    /// which time the connection must be closed.
+    /// Waits until the limits allow the connection, and counts it. If its IP address has reached a limit, returns the
+    /// delay after which the connection must be closed.
     async fn admit(
         self: &Arc<Self>,
         id: u64,
@@ -320,7 +324,7 @@ impl OpenConnections {
     }
 
     fn attach(&self, id: u64, task: JoinHandle<()>) {
-        // A task that has already ended has removed its entry.
+        // A task that has already exited has removed its entry.
         if let Some(open) = self.table.lock().open.get_mut(&id) {
             open.task = Some(task);
         }
@@ -388,17 +392,18 @@ impl<S: Service> Acceptor<S> {
                         tracing::info!(listener = %self.listener.name, "accepting connections again");
                     }
                     self.accepted(stream, peer).await;
-                    // Requests of connected clients go before the rest of a long queue.
+                    // Yield, so that a long backlog does not delay the requests of connected clients.
                     tokio::task::yield_now().await;
                 }
                 Err(error) if is_about_one_connection(&error) => {}
                 Err(error) => {
-                    // No file descriptors or memory are left: connections that end will help, retrying at once will
-                    // not.
+                    // The process is out of file descriptors or memory. Retrying immediately will not help; connections
+                    // must close first.
                     if logged.is_none_or(|at| ACCEPT_LOG_INTERVAL < at.elapsed()) {
                         logged = Some(Instant::now());
                         let listener = &self.listener.name;
-                        tracing::error!(%listener, %error, "cannot accept: new connections wait; raise the limit on open files (ulimit -n, LimitNOFILE=)");
+                        tracing::error!(%listener, %error, "failed to accept a connection; new connections wait in the backlog; raise the open \
+                             file limit (ulimit -n, LimitNOFILE=)");
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -406,8 +411,8 @@ impl<S: Service> Acceptor<S> {
         }
     }
 
-    /// Serves a connection once the limits allow it. As in Kafka, the next connections of this listener wait in the
-    /// backlog.
+    /// Serves a connection once the limits allow it. As in Kafka, the listener's later connections wait in the backlog
+    /// until then.
     async fn accepted(&self, stream: TcpStream, peer: SocketAddr) {
         let ip = peer.ip();
         let id = self.ids.fetch_add(1, Relaxed);
@@ -416,9 +421,9 @@ impl<S: Service> Acceptor<S> {
             Ok(admission) => admission,
             Err(pause) => {
                 NetStats::add(&self.shared.stats.refused, 1);
-                tracing::debug!(listener = %self.listener.name, %peer, "refused: limits of its address");
-                // A client reconnects at once after its connection is closed, so it is closed after a pause. The number
-                // of these connections is limited, because each takes a file descriptor.
+                tracing::debug!(listener = %self.listener.name, %peer, "rejected connection: per-IP connection limit or creation rate exceeded");
+                // A client reconnects as soon as its connection is closed, so delay the close. The number of such
+                // connections is limited, because each uses a file descriptor.
                 if !pause.is_zero()
                     && let Ok(place) = Arc::clone(&self.open.turned_away).try_acquire_owned()
                 {
@@ -458,7 +463,7 @@ impl<S: Service> Acceptor<S> {
             let stream = match handshakes {
                 None => Transport::Plain(stream),
                 Some(pool) => {
-                    // Boxed, because plain connections would otherwise have its memory too.
+                    // Boxed, so that plaintext connections do not pay for the handshake future's memory.
                     let secured =
                         Box::pin(secure(&shared, &mut context, stream, &pool, &mut drain));
                     let Some(stream) = secured.await else { return };
@@ -471,7 +476,7 @@ impl<S: Service> Acceptor<S> {
     }
 }
 
-/// The server's side of a handshake; `None` if it fails or the server stops.
+/// The server side of a TLS handshake; `None` if it fails or the server stops.
 async fn secure<S: Service>(
     shared: &Shared<S>,
     context: &mut ConnectionContext,
@@ -497,7 +502,7 @@ async fn secure<S: Service>(
             None
         }
         Err(HandshakeError::Lost(error)) => {
-            tracing::debug!(%listener, %peer, %error, "connection lost during its TLS handshake");
+            tracing::debug!(%listener, %peer, %error, "connection lost during the TLS handshake");
             None
         }
     }
@@ -516,6 +521,6 @@ fn is_about_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
 }
 
-/// Pause after an error of the listening socket itself (Kafka's acceptor retries at once).
+/// Backoff after an error on the listening socket itself (Kafka's acceptor retries immediately).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const ACCEPT_LOG_INTERVAL: Duration = Duration::from_secs(10);

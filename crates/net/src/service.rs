@@ -1,4 +1,4 @@
-//! The interface to the server's user: a [`Service`] turns frames into answers.
+//! The interface that a server's user implements: a [`Service`] turns request frames into responses.
 
 use std::borrow::Cow;
 use std::future::Future;
@@ -13,19 +13,19 @@ use ottla_codec::Parts;
 
 use crate::handshake::TlsPeer;
 
-/// Turns the frames of connections into answers.
+/// Turns request frames into responses.
 ///
-/// The server calls [`Service::call`] for the frames of one connection in order, on the connection's own task, so it
-/// must not block. A request that must wait returns [`Handled::Later`]. Several requests of a connection may wait at
-/// the same time; their answers are still sent in the order of the requests.
+/// The server calls [`Service::call`] for each frame of a connection in order, on the connection's task, so it must not
+/// block. A request that must wait returns [`Handled::Later`]. Several requests of a connection may wait at the same
+/// time; their responses are still sent in request order.
 pub trait Service: Send + Sync + 'static {
-    /// State of one connection, for instance its authenticated user.
+    /// Per-connection state, such as the authenticated user.
     type Session: Send + 'static;
 
-    /// A connection was accepted.
+    /// Called when a connection is accepted.
     fn open(&self, connection: &Arc<ConnectionContext>) -> Self::Session;
 
-    /// Largest frame that may be read now, in bytes. It is called before each frame, so that the limit can be small
+    /// The largest frame that may be read now, in bytes. Called before each frame, so that the limit can be small
     /// before authentication; `configured` is the limit in the server's options.
     fn frame_size_max(&self, session: &Self::Session, configured: usize) -> usize {
         let _ = session;
@@ -33,7 +33,7 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Handles a frame (header and body, without the size). Its memory stays charged to the memory budget until the
-    /// answer is queued for writing.
+    /// response is queued for writing.
     fn call(
         &self,
         session: &mut Self::Session,
@@ -41,15 +41,15 @@ pub trait Service: Send + Sync + 'static {
         frame: Bytes,
     ) -> Handled;
 
-    /// Whether frames that have arrived together may be passed on together now. This is not possible while the answer
-    /// to one frame decides how the next is read.
+    /// Whether frames that arrived together may currently be passed to [`Service::call_run`] in one call. Must be false
+    /// while the response to one frame determines how the next is read.
     fn gathers(&self, session: &Self::Session) -> bool {
         let _ = session;
         false
     }
 
-    /// As [`Service::call`], for several frames that arrived together, in order, with one result for each. Results
-    /// after one that closes the connection are ignored.
+    /// Like [`Service::call`], for several frames that arrived together; returns one result per frame, in order.
+    /// Results after one that closes the connection are ignored.
     fn call_run(
         &self,
         session: &mut Self::Session,
@@ -72,35 +72,35 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// A client's TLS handshake was rejected by one side, or took too long.
+    /// Called when a client's TLS handshake is rejected by either side, or times out.
     fn handshake_failed(&self, listener: &str) {
         let _ = listener;
     }
 
-    /// The connection has ended; requests that still waited were dropped before.
+    /// Called when the connection has closed; its pending requests have already been dropped.
     fn closed(&self, session: Self::Session, connection: &Arc<ConnectionContext>) {
         let _ = (session, connection);
     }
 }
 
-/// An answer that comes later. Dropped unfinished when the connection closes.
+/// A deferred response. It is dropped if the connection closes first.
 pub type AnswerFuture = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// Result of a frame.
+/// The result of handling a frame.
 pub enum Handled {
-    /// The answer is known already.
+    /// The response is available immediately.
     Now(Answer),
-    /// The request waits, for instance for a disk, for replicas or for records.
+    /// The request is waiting, for example for a disk, for replicas or for records.
     Later(AnswerFuture),
 }
 
 impl Handled {
-    /// An answer that comes later.
+    /// Creates a deferred response.
     pub fn later(wait: impl Future<Output = Answer> + Send + 'static) -> Self {
         Self::Later(Box::pin(wait))
     }
 
-    /// The answer, once it is known.
+    /// Waits for the response.
     pub async fn answer(self) -> Answer {
         match self {
             Self::Now(answer) => answer,
@@ -108,7 +108,7 @@ impl Handled {
         }
     }
 
-    /// Whether the connection ends with this.
+    /// Whether this result closes the connection.
     pub fn is_last(&self) -> bool {
         matches!(self, Self::Now(Answer::Close(_) | Answer::SendAndClose(_, _)))
     }
@@ -120,41 +120,40 @@ impl From<Answer> for Handled {
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug)]
 pub enum Answer {
     /// Response header and body, without the size.
     Send(Parts),
-    /// As `Send`, then the connection is closed, and the text is logged.
+    /// Like `Send`, but then closes the connection and logs the reason.
     SendAndClose(Parts, Cow<'static, str>),
     /// Nothing is sent (Produce with acks=0).
     Nothing,
-    /// The connection is closed without an answer, and the text is logged: the frame was malformed, or the peer is
-    /// refused.
+    /// Closes the connection without a response and logs the reason: the frame was malformed, or the peer is rejected.
     Close(Cow<'static, str>),
 }
 
-/// Properties of a connection, and counters of its traffic.
+/// A connection's properties and traffic counters.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ConnectionContext {
-    /// Number of this connection, unique in its server.
+    /// The connection id, unique within its server.
     pub id: u64,
-    /// Name of its listener, as configured.
+    /// The listener name, as configured.
     pub listener: Arc<str>,
-    /// Position of that listener in the list that was passed to the server.
+    /// The listener's index in the list that was passed to the server.
     pub listener_index: usize,
     /// The local address.
     pub local: SocketAddr,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The connection's encryption, and the client's certificate; `None` for plain TCP.
+    /// The connection's TLS parameters and client certificate; `None` for plain TCP.
     pub tls: Option<TlsPeer>,
     /// Bytes read from the client.
     pub received_bytes: AtomicU64,
     /// Bytes written to the client.
     pub sent_bytes: AtomicU64,
-    /// Milliseconds for which the client will be throttled after the next answer.
+    /// Milliseconds for which the connection will be muted after the next response.
     pub(crate) pause_ms: AtomicU32,
 }
 
@@ -176,8 +175,8 @@ impl ConnectionContext {
         }
     }
 
-    /// Throttles the client after the next answer (KIP-219): nothing is read from it for this time. Of several calls
-    /// the longest time counts.
+    /// Throttles the client after the next response (KIP-219): the connection is muted for this long. If called several
+    /// times, the longest duration applies.
     pub fn pause(&self, time: Duration) {
         self.pause_ms.fetch_max(u32::try_from(time.as_millis()).unwrap_or(u32::MAX), Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Counters of the listeners, for metrics only.
+//! Network counters, used only for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -23,28 +23,28 @@ pub struct NetStats {
 pub struct StatsSnapshot {
     /// Connections accepted since the start.
     pub accepted: u64,
-    /// Connections closed at once because of a connection limit.
+    /// Connections rejected because of a connection limit.
     pub refused: u64,
-    /// Connections open now.
+    /// Connections currently open.
     pub open: u64,
-    /// Connections closed because there was no traffic for too long.
+    /// Connections closed by the idle timeout.
     pub expired: u64,
     /// Connections closed because of a malformed frame or request.
     pub malformed: u64,
-    /// TLS handshakes that have succeeded.
+    /// Successful TLS handshakes.
     pub handshakes: u64,
-    /// TLS handshakes that have failed because one side did not accept the other, or in which a client was too slow.
+    /// TLS handshakes that were rejected by either side, or timed out.
     pub failed_handshakes: u64,
-    /// Frames handed to the service.
+    /// Frames passed to the service.
     pub requests: u64,
-    /// Bytes read from clients, as they are without encryption.
+    /// Plaintext bytes read from clients.
     pub received_bytes: u64,
-    /// Bytes written to clients, as they are without encryption.
+    /// Plaintext bytes written to clients.
     pub sent_bytes: u64,
 }
 
 impl NetStats {
-    /// The counters now.
+    /// Returns the current values.
     pub fn snapshot(&self) -> StatsSnapshot {
         let closed = self.closed.load(Relaxed);
         let accepted = self.accepted.load(Relaxed);

@@ -1,4 +1,4 @@
-//! One TLS connection as a stream of bytes, for protocols other than Kafka's: HTTP.
+//! A TLS connection as a byte stream, for non-Kafka protocols such as HTTP.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::handshake::{accept, shake_hands};
 use crate::transport::{TlsReader, TlsWriter, split};
 
-/// TLS over TCP, whose handshake is done.
+/// A TLS connection over TCP, after the handshake.
 pub struct TlsStream {
     reader: TlsReader,
     writer: TlsWriter,
@@ -27,10 +27,10 @@ impl std::fmt::Debug for TlsStream {
 }
 
 impl TlsStream {
-    /// The server's side of an accepted connection.
+    /// Runs the server side of the handshake on an accepted connection.
     ///
     /// # Errors
-    /// The handshake fails or takes longer than `patience`; the text says why.
+    /// Fails if the handshake fails or takes longer than `patience`; the error message gives the reason.
     pub async fn accept(
         stream: TcpStream,
         tls: &ServerTls,
@@ -42,10 +42,10 @@ impl TlsStream {
         Ok(Self::of(stream, *session))
     }
 
-    /// The client's side of a connection to `host`.
+    /// Runs the client side of the handshake on a connection to `host`.
     ///
     /// # Errors
-    /// As [`Self::accept`]; also if the server's certificate is not trusted or is for another host.
+    /// See [`Self::accept`]. Also fails if the server's certificate is not trusted or is for another host.
     pub async fn connect(
         stream: TcpStream,
         tls: &ClientTls,
@@ -78,7 +78,7 @@ impl AsyncRead for TlsStream {
 }
 
 impl AsyncWrite for TlsStream {
-    /// What is taken is encrypted at once, so nothing more is taken before that has left.
+    /// Accepted bytes are encrypted immediately, so no more are accepted until they have been sent.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -86,7 +86,7 @@ impl AsyncWrite for TlsStream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.writer.poll_send(cx))?;
         let taken = self.writer.seal(&[IoSlice::new(bytes)])?;
-        // What does not fit the socket now is sent with the next write or flush.
+        // Bytes that do not fit the socket buffer now are sent by the next write or flush.
         let _: Poll<()> = self.writer.poll_send(cx)?.map(drop);
         Poll::Ready(Ok(taken))
     }

@@ -1,8 +1,8 @@
-//! What is below the frames of a connection: TCP, or TLS over it.
+//! The transport below a connection's frames: plain TCP or TLS.
 //!
-//! An enum, so that plain connections pay nothing for the other kind. The two directions of a TLS connection can be used by
-//! two tasks; they share the keys behind a short lock, which is never held while one of them waits. Handshakes are in
-//! `handshake`.
+//! It is an enum, so that plaintext connections pay nothing for TLS. Two tasks can use the read and write halves of a
+//! TLS connection; they share the session behind a lock that is held only briefly, and never while waiting. Handshakes
+//! are in `handshake`.
 
 use std::io::{self, BufRead, IoSlice, Write};
 use std::pin::{Pin, pin};
@@ -33,7 +33,7 @@ impl Transport {
         }
     }
 
-    /// Writes what is queued; see [`Output::poll_flush`].
+    /// Writes the queued output; see [`Output::poll_flush`].
     pub(crate) fn poll_flush(
         &self,
         output: &mut Output,
@@ -46,14 +46,15 @@ impl Transport {
         }
     }
 
-    /// Tells a peer with TLS that nothing more follows. Not every peer waits for it, so it is not waited for either.
+    /// Sends a TLS close_notify alert, if TLS is used. Does not wait for it to be sent, since not every peer waits for
+    /// it.
     pub(crate) fn say_goodbye(&self) {
         if let Self::Tls(halves) = self {
             halves.1.say_goodbye();
         }
     }
 
-    /// Ends this side's direction (FIN).
+    /// Shuts down the write direction (FIN).
     pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(stream) => stream.shutdown().await,
@@ -75,7 +76,7 @@ impl AsyncRead for Transport {
     }
 }
 
-/// Splits a TLS connection, whose handshake is done, by direction.
+/// Splits an established TLS connection into its read and write halves.
 pub(crate) fn split(
     stream: TcpStream,
     mut session: rustls::Connection,
@@ -95,17 +96,17 @@ pub(crate) fn split(
     (reader, TlsWriter { socket: write, session, pool })
 }
 
-/// The direction from the peer.
+/// The read half of a TLS connection.
 pub(crate) struct TlsReader {
     socket: OwnedReadHalf,
     session: Arc<Mutex<rustls::Connection>>,
-    /// Encrypted bytes. rustls by itself reads 4 KiB with each call of the system.
+    /// Encrypted input. Without this buffer, rustls would read only 4 KiB per system call.
     input: BytesMut,
     pool: Arc<BufferPool>,
 }
 
 impl TlsReader {
-    /// Decrypts what has arrived; true if the peer will send nothing more.
+    /// Decrypts the buffered input; returns true at the end of the stream.
     fn open(&mut self, into: &mut ReadBuf<'_>) -> io::Result<bool> {
         let mut session = self.session.lock();
         loop {
@@ -121,8 +122,8 @@ impl TlsReader {
                     continue;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The connection was closed without a word of TLS. A frame says how long it is, so nothing is taken for
-                // whole that is not.
+                // The connection was closed without close_notify. Frames are length-prefixed, so a truncated frame is
+                // still detected.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(true),
                 Err(error) => return Err(error),
             }
@@ -148,7 +149,7 @@ impl AsyncRead for TlsReader {
             if this.open(into)? || into.filled().len() > before || into.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
-            // It is empty here, so its memory is used from the start again.
+            // The buffer is empty here, so its memory is reused from the start.
             if !this.input.try_reclaim(CHUNK_LEN) {
                 this.input = this.pool.take_chunk();
             }
@@ -169,7 +170,7 @@ impl AsyncRead for TlsReader {
     }
 }
 
-/// The direction to the peer.
+/// The write half of a TLS connection.
 pub(crate) struct TlsWriter {
     socket: OwnedWriteHalf,
     session: Arc<Mutex<rustls::Connection>>,
@@ -181,24 +182,24 @@ impl TlsWriter {
         &self.pool
     }
 
-    /// Tells the peer that nothing more follows, as far as the socket takes it now.
+    /// Sends a close_notify alert, as far as the socket accepts it without waiting.
     pub(crate) fn say_goodbye(&self) {
         let mut session = self.session.lock();
         session.send_close_notify();
         let _ = session.write_tls(&mut Socket(self.socket.as_ref()));
     }
 
-    /// Ends this side's direction (FIN).
+    /// Shuts down the write direction (FIN).
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 
-    /// Encrypts all of these, joined to records that are as large as possible.
+    /// Encrypts all slices, coalesced into TLS records that are as large as possible.
     pub(crate) fn seal(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.session.lock().writer().write_vectored(parts)
     }
 
-    /// Sends what is encrypted.
+    /// Sends the encrypted bytes.
     pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket: &TcpStream = self.socket.as_ref();
         loop {
@@ -218,7 +219,7 @@ impl TlsWriter {
     }
 }
 
-/// A socket as rustls reads and writes it: what would have to wait is an error.
+/// Adapts a socket for rustls: an operation that would block returns `WouldBlock`.
 pub(crate) struct Socket<'a>(pub(crate) &'a TcpStream);
 
 impl io::Read for Socket<'_> {

@@ -1,6 +1,6 @@
 //! Requests that arrive together are passed to the service together, up to the maximum in flight.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Answers each frame with its position in the run; `x` ends the connection.
+/// Responds to each frame with its position among the frames passed in the same call; `x` closes the connection.
 struct Places;
 
 impl Service for Places {
@@ -45,13 +45,13 @@ impl Service for Places {
 
 fn answer(frame: &Bytes, place: usize, count: usize) -> Handled {
     if frame.ends_with(b"x") {
-        return Answer::Close("told to".into()).into();
+        return Answer::Close("closed by the test script".into()).into();
     }
     let text = format!("{place}/{count}");
     Answer::Send(vec![Part::Bytes(frame.slice(..4)), Part::Bytes(text.into())].into()).into()
 }
 
-/// Checks the answers to frames that are sent in one write; "closed" stands for the end of the connection.
+/// Checks the responses to frames that are sent in one write; "closed" means that the connection was closed.
 async fn check(in_flight_max: usize, frames: &[&str], expected: &[&str]) {
     let mut options = ServerOptions::default();
     options.in_flight_max = in_flight_max;

@@ -1,13 +1,9 @@
-//! The server over real loopback sockets: order, back-pressure, limits, draining.
+//! Tests of the server over real loopback sockets: ordering, back-pressure, limits, draining.
 //!
-//! A frame is a correlation id and a command in words. The test releases waiting requests itself, so that the order of
-//! events is certain.
+//! A frame is a correlation id and a text command. The test releases waiting requests itself, so that the order of
+//! events is deterministic.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -27,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Does what the frame says, and reports the frames to the test.
+/// Executes the command in each frame, and reports it to the test.
 struct Script {
     asked: mpsc::UnboundedSender<String>,
     gates: Mutex<HashMap<String, oneshot::Receiver<()>>>,
@@ -60,8 +56,8 @@ impl Service for Script {
                 connection.pause(Duration::from_millis(words[1].parse().unwrap()));
                 Answer::Send(echo.into()).into()
             }
-            "bad" => Answer::Close("told to".into()).into(),
-            "last" => Answer::SendAndClose(echo.into(), "told to".into()).into(),
+            "bad" => Answer::Close("closed by the test script".into()).into(),
+            "last" => Answer::SendAndClose(echo.into(), "closed by the test script".into()).into(),
             "big" => {
                 let body = Bytes::from(vec![7; words[1].parse().unwrap()]);
                 Answer::Send(vec![Part::Bytes(id), Part::Bytes(body)].into()).into()
@@ -138,7 +134,7 @@ impl World {
     }
 }
 
-/// A client that sends frames of the test.
+/// A client that sends test commands.
 struct Peer(TcpStream);
 
 impl Peer {
@@ -215,7 +211,7 @@ async fn a_used_up_budget_stops_reading_until_an_answer_leaves() {
     assert_eq!(world.server.budget().used(), 60_004);
     let mut second = world.peer().await;
     second.ask(&[&large("now b")]).await;
-    // A request that fits the rest of the budget passes.
+    // A request that fits the remaining budget proceeds.
     let mut third = world.peer().await;
     third.ask(&["now c"]).await;
     assert_eq!(world.asked().await, "now c");
@@ -259,7 +255,7 @@ async fn a_service_may_end_a_connection_with_or_without_an_answer() {
 #[tokio::test]
 async fn a_last_answer_arrives_though_more_was_sent_than_is_read() {
     let mut world = world(&[], ServerOptions::default());
-    // The answer is larger than the buffers, so that a part of it stays here until the peer reads.
+    // The response is larger than the socket buffers, so part of it stays on the server until the peer reads.
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(8 << 10).unwrap();
     let address = ([127, 0, 0, 1], world.port).into();
@@ -270,7 +266,7 @@ async fn a_last_answer_arrives_though_more_was_sent_than_is_read() {
     assert_eq!(world.asked().await, last);
     assert_eq!(peer.answer().await.unwrap(), last);
     assert_eq!(peer.answer().await, None);
-    // The service is told of the end at once, even if the peer does nothing.
+    // The service is notified of the close immediately, even if the peer does nothing.
     assert_eq!(world.asked().await, "closed");
 }
 
@@ -307,7 +303,7 @@ async fn file_ranges_and_bytes_mix() {
         assert!(frame[..4 + len] == expected[..], "range of {len}");
         assert_eq!(&frame[4 + len..], b"tail\0");
     }
-    // A file that ends too early closes the connection.
+    // A file that is shorter than the range closes the connection.
     peer.ask(&[&format!("file {FILE_LEN}")]).await;
     assert_eq!(peer.frame().await, None);
 }
@@ -324,7 +320,7 @@ async fn a_client_that_does_not_read_costs_no_more_than_one_answer() {
     quick.ask(&["now"]).await;
     assert_eq!(quick.answer().await.unwrap(), "now");
     assert_eq!(world.asked().await, "now");
-    // Its next request was never read, and the connection is closed in the end.
+    // The slow client's next request is never read, and its connection is eventually closed.
     drop(quick);
     assert_eq!(world.asked().await, "closed");
     assert_eq!(world.asked().await, "closed");
@@ -441,7 +437,7 @@ async fn outbound_pipelines_and_matches() {
     world.release("a");
     assert_eq!(slow.await.unwrap().unwrap(), "wait a");
     assert_eq!(quick.await.unwrap().unwrap(), "now b");
-    // Also with an answer that is larger than every buffer.
+    // This also works for a response that is larger than every buffer.
     assert_eq!(call(peer, &format!("big {}", 5 << 20)).await.unwrap().len(), 5 << 20);
 }
 
@@ -461,7 +457,7 @@ async fn outbound_tells_closed_from_late_from_nonsense() {
 
     let nonsense = world.outbound().await;
     let wrong = nonsense.call(PATIENCE, |_| Ok::<_, String>(request(99, "now"))).await.unwrap_err();
-    assert!(wrong.to_string().ends_with("response 99 instead of 0"), "{wrong}");
+    assert!(wrong.to_string().ends_with("correlation id 99, expected 0"), "{wrong}");
 }
 
 async fn call(peer: Outbound, command: &str) -> Result<String, CallError> {
@@ -476,7 +472,7 @@ fn request(id: i32, command: &str) -> Parts {
 
 #[tokio::test]
 async fn who_did_too_much_has_an_answer_and_is_then_not_heard() {
-    // Shorter than the pause: a throttled client counts neither as idle nor as slow.
+    // Shorter than the throttle time: a throttled client is considered neither idle nor stalled.
     let short = Duration::from_millis(100);
     let mut world =
         world(&[], options(|options| (options.idle_max, options.stall_max) = (short, short)));

@@ -1,11 +1,7 @@
-//! The server and outbound connections with TLS: what arrives, what the service learns of a client, and how handshakes
-//! fail. The stores are those of crate `tls`.
+//! Tests of the server and outbound connections with TLS: data transfer, the client identity that the service sees, and
+//! handshake failures. The key and trust stores come from the `tls` crate.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 use std::fs::File;
 use std::io::Write;
@@ -28,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const FILE_LEN: usize = 600_000;
 const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 
-/// Answers `who` with what is known of the client, `file N` with a range of a file, and all else with itself.
+/// Responds to `who` with the client's TLS details and to `file N` with a file range; echoes everything else.
 struct Script(Arc<File>);
 
 impl Service for Script {
@@ -161,7 +157,7 @@ async fn the_service_knows_the_client() {
     }
 }
 
-/// Waits until the server has counted as many failed handshakes.
+/// Waits until the server has counted `count` failed handshakes.
 async fn failures(stats: &NetStats, count: u64) {
     let counted = async {
         while stats.snapshot().failed_handshakes < count {
@@ -177,7 +173,7 @@ async fn failed_handshakes_are_explained_and_counted() {
     let stranger = world.connect(&client("self-signed.pem", None)).await.unwrap_err();
     assert_eq!(
         stranger.to_string(),
-        "no TLS connection to 127.0.0.1: invalid peer certificate: UnknownIssuer"
+        "TLS handshake with 127.0.0.1 failed: invalid peer certificate: UnknownIssuer"
     );
     failures(world.server.stats(), 1).await;
     // A client without TLS.
@@ -185,7 +181,7 @@ async fn failed_handshakes_are_explained_and_counted() {
     plain.write_all(b"\0\0\0\x10\0\x12\0\x04 and so on").await.unwrap();
     let _ = tokio::time::timeout(PATIENCE, plain.read_to_end(&mut Vec::new())).await.unwrap();
     failures(world.server.stats(), 2).await;
-    // One that only looks whether the port is open does not count.
+    // A client that only probes the port is not counted.
     drop(TcpStream::connect(("127.0.0.1", world.port)).await.unwrap());
     let peer = world.connect(&client("ca.pem", None)).await.unwrap();
     assert_eq!(ask(&peer, b"still here").await, "still here");
@@ -202,7 +198,7 @@ async fn a_handshake_is_limited_in_time_and_size() {
 
     let world = world(server_settings("server.pem"), PATIENCE);
     let mut endless = TcpStream::connect(("127.0.0.1", world.port)).await.unwrap();
-    // The beginning of a ClientHello of 60,000 bytes, in records of 4,000.
+    // The start of a 60,000-byte ClientHello, in records of 4,000 bytes.
     let mut hello = vec![1, 0, 0xea, 0x60];
     hello.resize(20_000, 0);
     for part in hello.chunks(4_000) {

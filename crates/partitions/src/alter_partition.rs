@@ -1,8 +1,8 @@
-//! Asks the controller for changes of in-sync replicas (AlterPartition).
+//! Requests ISR changes from the controller (AlterPartition).
 //!
-//! Each partition that this broker leads computes the ISR that it wants. This is repeated before every attempt, so that
-//! a request carries the newest ISR. A request also reports that a partition has recovered from an unclean election
-//! (KIP-966): an open log on the leader is all that recovery takes.
+//! Each partition that this broker leads computes its proposed ISR. The proposal is recomputed before every attempt, so
+//! a request always carries the latest one. A request also reports that a partition has recovered from an unclean
+//! election (KIP-966): recovery requires only that the leader has opened the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use crate::partition::Partition;
 use crate::partitions::Partitions;
 use crate::stats::BrokerTopicStats;
 
-/// Pause after something failed.
+/// Backoff after a failed request.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// Most partitions in one request.
+/// Maximum number of partitions per request.
 const PARTITIONS_MAX: usize = 1_000;
 
 type Key = (TopicId, PartitionIndex);
 
-/// Partitions that want their ISR changed.
+/// Queue of partitions with a pending ISR change.
 pub struct IsrChanges<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
@@ -51,7 +51,7 @@ impl<S: Storage> IsrChanges<S> {
         Self { node, partitions, stats, waiting: Mutex::default(), ready: Notify::new() }
     }
 
-    /// Starts the task that asks the controller; aborting it ends it.
+    /// Spawns the task that sends AlterPartition requests. Abort the handle to stop it.
     pub fn start(self: &Arc<Self>, forwarder: &Forwarder) -> JoinHandle<()> {
         tokio::spawn(run(self.clone(), forwarder.clone()))
     }
@@ -63,7 +63,7 @@ impl<S: Storage> IsrChanges<S> {
         self.ready.notify_one();
     }
 
-    /// Waits for partitions that want a change, and takes those for one request.
+    /// Waits for pending ISR changes and dequeues as many as fit in one request.
     pub async fn next(&self) -> Vec<IsrChange<S>> {
         loop {
             let asked: Vec<_> =
@@ -98,7 +98,7 @@ impl<S: Storage> IsrChanges<S> {
         Some((key, partition, request))
     }
 
-    /// Hands each partition its answer; false if some must be tried again after a pause.
+    /// Passes each partition its result. Returns false if any must be retried after a backoff.
     fn settle(&self, asked: &[IsrChange<S>], response: &AlterPartitionResponse) -> bool {
         let mut answers: BTreeMap<Key, &answered::PartitionData> = BTreeMap::new();
         for topic in &response.topics {
@@ -118,7 +118,7 @@ impl<S: Storage> IsrChanges<S> {
                     {
                         let partition = partition.topic_partition();
                         let isr: Vec<u32> = changed.isr.iter().map(|node| node.0).collect();
-                        tracing::info!(%partition, ?isr, "in-sync replicas changed");
+                        tracing::info!(%partition, ?isr, "ISR updated");
                         self.stats.isr_changed(request.before, isr.len());
                     }
                     if partition.isr_answered(request, answer) {
@@ -146,7 +146,7 @@ async fn run<S: Storage>(changes: Arc<IsrChanges<S>>, forwarder: Forwarder) {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "a change of in-sync replicas could not be asked for");
+                tracing::debug!(%error, "failed to send AlterPartition request");
                 changes.give_back(asked.iter().map(|(key, ..)| *key));
                 tokio::time::sleep(BACKOFF).await;
             }
@@ -154,7 +154,7 @@ async fn run<S: Storage>(changes: Arc<IsrChanges<S>>, forwarder: Forwarder) {
     }
 }
 
-/// A partition, and the ISR that it wants.
+/// A partition and its proposed ISR.
 pub(crate) type IsrChange<S> = (Key, Arc<Partition<S>>, IsrRequest);
 
 async fn send(
@@ -201,7 +201,7 @@ fn request<S: Storage>(node: &NodeContext, asked: &[IsrChange<S>]) -> AlterParti
     AlterPartitionRequest { broker_id: own.to_wire(), broker_epoch: own_epoch, topics }
 }
 
-/// Reads the controller's answer for one partition; `None` if the request must be repeated.
+/// Parses the controller's response for one partition. Returns `None` if the request must be retried.
 fn understood(answer: &answered::PartitionData) -> Option<IsrAnswer> {
     match ErrorCode::from_code(answer.error_code)? {
         ErrorCode::None => {

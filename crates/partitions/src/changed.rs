@@ -1,9 +1,9 @@
-//! Tells the fetch sessions of followers which partitions have changed.
+//! Tracks which partitions have changed, for follower fetch sessions.
 //!
 //! A follower has thousands of partitions in its session, and most of them are idle. So each partition notifies the
-//! sessions that contain it of its changes, and a fetch reads only the partitions that the request names and those that
-//! have changed. Its cost depends on the busy partitions only. Partitions whose follower lacks records or is not in
-//! sync are read by every fetch.
+//! sessions that contain it when it changes, and a fetch reads only the partitions listed in the request and those that
+//! have changed. The cost of a fetch thus depends only on the active partitions. A partition whose follower is lagging
+//! or out of sync is read by every fetch.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use ottla_types::{MonoTime, NodeId, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// A topic as a request names it: by id from version 13 on, by name before.
+/// Identifies a topic in a request: by id since version 13, by name in earlier versions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopicKey {
     /// Version 13 and above.
@@ -22,7 +22,7 @@ pub enum TopicKey {
     Name(Str),
 }
 
-/// A partition as a request names it; the index is unchecked, because a client may send any number.
+/// Identifies a partition in a request. The index is unvalidated, because a client may send any number.
 pub type PartitionKey = (TopicKey, i32);
 
 /// Changed partitions of one follower's session.
@@ -42,13 +42,13 @@ struct State {
 }
 
 impl ChangedPartitions {
-    /// Starts empty, for a session of this follower, which fetches now.
+    /// Creates an empty set for a session of `follower`, with `now` as its last fetch time.
     pub fn new(follower: NodeId, now: MonoTime) -> Arc<Self> {
         let state = State { last_fetch: now, partitions: HashSet::new() };
         Arc::new(Self { follower, state: Mutex::new(state), notify: Notify::new() })
     }
 
-    /// Records the time of the follower's next fetch.
+    /// Records the time of the follower's latest fetch.
     pub fn fetched(&self, now: MonoTime) {
         self.state.lock().last_fetch = now;
     }
@@ -73,7 +73,7 @@ impl ChangedPartitions {
 #[derive(Debug)]
 pub(crate) struct Session {
     changed: Weak<ChangedPartitions>,
-    /// The partition, by the key that it has in the session.
+    /// The partition's key in the session.
     partition: PartitionKey,
 }
 
@@ -132,7 +132,7 @@ mod tests {
         partition.mark();
         partition.mark();
         assert_eq!(changed.take(), HashSet::from([key(3)]));
-        assert!(changed.take().is_empty(), "the changes were taken");
+        assert!(changed.take().is_empty(), "the first take() must clear the set");
         changed.fetched(MonoTime::from_millis(2));
         let mut heard = Vec::new();
         partition.wake(|follower, asked| heard.push((follower, asked.as_millis())));

@@ -1,9 +1,8 @@
 //! Compacts logs in the background (Kafka's `LogCleaner` and `LogCleanerManager`).
 //!
-//! Every `log.cleaner.backoff.ms` the node looks for logs that are dirty enough, or hold records older than
-//! `max.compaction.lag.ms`. Threads exist only while there are such logs, at most `log.cleaner.threads`: each compacts
-//! the dirtiest log, then the next, and ends when none is left. A log that cannot be compacted is skipped until the
-//! next start.
+//! Every `log.cleaner.backoff.ms` the node checks for logs that are dirty enough or contain records older than
+//! `max.compaction.lag.ms`. Up to `log.cleaner.threads` threads run, and only while there are such logs: each compacts
+//! the dirtiest log, then the next, and exits when none is left. An uncleanable log is skipped until the next restart.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -24,25 +23,25 @@ use crate::pace::Throttle;
 use crate::partition::{Claimed, Partition};
 use crate::partitions::Partitions;
 
-/// The last pass of one thread.
+/// Metrics of a cleaner thread's most recent pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LastPass {
-    /// What it did.
+    /// Bytes and records processed.
     pub stats: CompactionStats,
-    /// How long it took.
+    /// Duration of the pass.
     pub took: Duration,
     /// The longest time by which any log exceeded `max.compaction.lag.ms` when this pass began.
     pub delay: Duration,
 }
 
-/// The cleaner of a node.
+/// A node's log cleaner.
 pub struct Cleaner<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     directories: Arc<LogDirectories<S>>,
     threads: Mutex<Threads>,
     stopped: AtomicBool,
-    /// The mutex of `bell`, on which throttled threads wait.
+    /// The mutex paired with `wakeup`, on which throttled threads wait.
     waiting: Mutex<()>,
     bell: Condvar,
     throttle: Mutex<Throttle>,
@@ -52,7 +51,7 @@ pub struct Cleaner<S: Storage = FsStorage> {
     looked_at: Mutex<Option<MonoTime>>,
 }
 
-/// Threads by number; one that has ended leaves its figures.
+/// Cleaner threads, indexed by thread number. A thread's metrics remain after it exits.
 #[derive(Debug, Default)]
 struct Threads {
     running: Vec<Option<Thread>>,
@@ -95,7 +94,7 @@ impl<S: Storage> Cleaner<S> {
         if !config.cleaner.enabled || self.stopped.load(Ordering::Acquire) {
             return;
         }
-        // The claim only shows that a log is due: each thread chooses its own.
+        // The claim only proves that a log is due; each thread selects its own log.
         let Some(Filthiest { due, claimed, .. }) = self.filthiest() else { return };
         drop(claimed);
         let mut known = self.threads.lock();
@@ -107,12 +106,12 @@ impl<S: Storage> Cleaner<S> {
         for (number, slot) in slots.filter(|(_, slot)| free(slot)).take(due) {
             match start(self, number) {
                 Ok(thread) => *slot = Some(thread),
-                Err(error) => tracing::error!(%error, "no thread for compaction"),
+                Err(error) => tracing::error!(%error, "failed to spawn a log cleaner thread"),
             }
         }
     }
 
-    /// The dirtiest log that is dirty enough, or holds records that have waited too long.
+    /// Claims the dirtiest log that has reached its minimum dirty ratio or exceeded `max.compaction.lag.ms`.
     fn filthiest(&self) -> Option<Filthiest<S>> {
         let now = self.node.clock.wall();
         *self.looked_at.lock() = Some(self.node.clock.now());
@@ -143,7 +142,7 @@ impl<S: Storage> Cleaner<S> {
         claimed.next().map(|claimed| Filthiest { claimed, delay, due: count })
     }
 
-    /// Stops all threads; passes under way are aborted.
+    /// Stops all threads, aborting any passes in progress.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
         drop(self.waiting.lock());
@@ -151,12 +150,12 @@ impl<S: Storage> Cleaner<S> {
         let running = std::mem::take(&mut self.threads.lock().running);
         for thread in running.into_iter().flatten() {
             if !thread.join() {
-                tracing::error!("a thread that compacted panicked");
+                tracing::error!("a log cleaner thread panicked");
             }
         }
     }
 
-    /// Waits until the throttle allows `bytes` more to be read or written; false if the node stops.
+    /// Waits until the throttle allows `bytes` more to be read or written. Returns false if the node is shutting down.
     fn pace(&self, bytes: usize) -> bool {
         let rate = self.node.config.load().cleaner.io_bytes_per_second;
         let until = self.throttle.lock().after(self.node.clock.now(), bytes, rate);
@@ -178,17 +177,17 @@ impl<S: Storage> Cleaner<S> {
         self.threads.lock().last.clone()
     }
 
-    /// Threads that ended by a fault.
+    /// Number of threads that died from a panic.
     pub fn dead_threads(&self) -> usize {
         self.dead.load(Ordering::Acquire)
     }
 
-    /// Dirty ratio of the dirtiest log, between 0 and 1, when logs were last looked at.
+    /// Dirty ratio of the dirtiest log at the last scan, between 0 and 1.
     pub fn dirtiest(&self) -> f64 {
         f64::from_bits(self.dirtiest.load(Ordering::Acquire))
     }
 
-    /// When logs were last looked at.
+    /// Time of the last scan for dirty logs.
     pub fn looked_at(&self) -> Option<MonoTime> {
         *self.looked_at.lock()
     }
@@ -200,7 +199,7 @@ impl<S: Storage> Cleaner<S> {
     }
 }
 
-/// Counts a thread that ends by a fault.
+/// Increments the dead thread count if its thread panics.
 struct Alive<S: Storage>(Arc<Cleaner<S>>);
 
 impl<S: Storage> Drop for Alive<S> {
@@ -231,18 +230,18 @@ fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
                 tell(&claimed, &stats, took);
                 cleaner.note_pass(number, LastPass { stats, took, delay });
             }
-            // The log was changed meanwhile, or the node stops: there is nothing to report.
+            // The log changed concurrently, or the node is shutting down: nothing to report.
             Err(CompactionError::Aborted) => {}
             Err(error) => {
                 note_failure(&claimed, &error);
-                // As Kafka: the next look is after the pause.
+                // As in Kafka, back off before the next scan.
                 return;
             }
         }
     }
 }
 
-/// One pass over a log.
+/// Runs one compaction pass over a log.
 fn compact<S: Storage>(
     cleaner: &Cleaner<S>,
     partition: &Claimed<S>,
@@ -251,7 +250,7 @@ fn compact<S: Storage>(
         return Err(CompactionError::Aborted);
     };
     if !cleaner.directories.cover_with_recovery_point(partition, job.cleanable().until) {
-        // The directory has reported the cause. As after any shortage, the pass is postponed.
+        // The log directory has already reported the cause. Postpone the pass, as for any resource shortage.
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
     let config = cleaner.node.config.load();
@@ -263,7 +262,7 @@ fn compact<S: Storage>(
     let settings =
         MapSettings { memory: share(limits.dedupe_bytes), load: limits.load_factor, seed };
     let mut map = job.offset_map(settings);
-    // The pass ends before it takes the last free space from the producers.
+    // Abort the pass before it uses up the free space that producers need.
     let mut low_on_space = false;
     let mut pace = |bytes| {
         low_on_space = partition.is_low_on_space();
@@ -307,18 +306,18 @@ fn tell<S: Storage>(partition: &Claimed<S>, stats: &CompactionStats, took: Durat
         "compacted");
     if stats.invalid_records > 0 {
         let count = stats.invalid_records;
-        tracing::warn!(partition = %name, count, "records without a key were removed");
+        tracing::warn!(partition = %name, count, "compaction removed records without a key");
     }
 }
 
-/// Handles a failed pass. A disk error takes the log directory offline, after a shortage it is tried again later, and after any
-/// other error the log is not compacted until the next start.
+/// Handles a failed pass. A disk error takes the log directory offline, a resource shortage causes a later retry, and
+/// any other error marks the log uncleanable until the next restart.
 fn note_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError) {
     let name = partition.topic_partition();
     let source = std::error::Error::source(error).map(ToString::to_string);
     match disk_error(error) {
         Some(disk) if Shortage::of(disk).is_some() => {
-            tracing::warn!(partition = %name, error = %disk, "compaction is postponed");
+            tracing::warn!(partition = %name, error = %disk, "compaction postponed");
         }
         Some(disk) => {
             tracing::error!(partition = %name, error = %disk, "compaction failed");
@@ -326,7 +325,7 @@ fn note_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError) {
         }
         None if matches!(error, CompactionError::Log(LogError::Failed)) => {}
         None => {
-            tracing::error!(partition = %name, %error, source, "uncleanable until the next start");
+            tracing::error!(partition = %name, %error, source, "compaction failed; marking the partition as uncleanable until the next restart");
             partition.set_uncleanable();
         }
     }

@@ -1,7 +1,7 @@
-//! The configuration of partitions, from the metadata and the node's settings.
+//! Builds partition configs from the cluster metadata and the node's settings.
 //!
-//! The precedence is Kafka's: topic, then this broker, then all brokers, then the file, then the default. An invalid
-//! stored config never stops a broker: it is skipped with a line in the log.
+//! The precedence is Kafka's: topic config, per-broker config, cluster-wide default, config file, built-in default. An
+//! invalid stored config never stops a broker: it is logged and ignored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use ottla_types::{NodeId, TopicName};
 
 use crate::partition::{Durability, PartitionConfig};
 
-/// The state of a partition, as its replica on this node needs it.
+/// Converts a partition's metadata into the replication state for its replica on `node`.
 pub(crate) fn replication(state: &PartitionState, node: NodeId) -> Replication {
     let assignment = Assignment {
         leader_epoch: state.leader_epoch,
@@ -30,7 +30,7 @@ pub(crate) fn replication(state: &PartitionState, node: NodeId) -> Replication {
     Replication { own: node, leader: state.leader, assignment }
 }
 
-/// Whether a topic is one of the coordinators', which consumers and transactions depend on.
+/// Whether a topic is a coordinator's internal topic, on which consumers and transactions depend.
 pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
@@ -42,21 +42,21 @@ pub(crate) fn is_tiered(image: &ClusterImage, topic: &str) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// The configuration of partitions; those of one topic share it.
+/// Caches the most recent partition config, so that the partitions of a topic share it.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionConfigs {
     last: Option<(TopicName, Arc<PartitionConfig>)>,
 }
 
 impl PartitionConfigs {
-    /// The configuration of a partition of this topic.
+    /// Returns the config for a partition of `topic`.
     pub(crate) fn of(
         &mut self,
         node: &NodeContext,
         image: &ClusterImage,
         topic: &TopicName,
     ) -> Arc<PartitionConfig> {
-        // With a segment jitter each partition gets its own random value, so that they do not roll at the same time.
+        // With segment jitter, each partition gets its own random value so that they do not all roll at the same time.
         let shared_by = |(name, config): &&(TopicName, Arc<PartitionConfig>)| {
             name == topic && config.log.segment_jitter.is_zero()
         };
@@ -77,7 +77,7 @@ fn partition_config(
     let overrides = image.config(&ConfigResource::topic(topic.as_str())).cloned();
     let (config, left_out) = node.layers.load().topic_config(&overrides.unwrap_or_default());
     for error in left_out {
-        tracing::warn!(%topic, %error, "a stored config is left out");
+        tracing::warn!(%topic, %error, "ignoring an invalid stored config");
     }
     let broker = node.config.load();
     PartitionConfig {
@@ -134,7 +134,7 @@ fn log_config(
     }
 }
 
-/// A random part of the jitter, so that many partitions do not roll their segments at once.
+/// Returns a random duration up to `max`, so that partitions do not all roll their segments at once.
 fn jitter(most: Duration) -> Duration {
     let share = f64::from(u32::from_be_bytes(ottla_sys::random_bytes())) / f64::from(u32::MAX);
     most.mul_f64(share)
@@ -146,7 +146,7 @@ fn compression(wanted: Compression) -> Option<CompressionSettings> {
     match wanted {
         Compression::Producer => None,
         Compression::Uncompressed => with(Codec::None, None),
-        // -1 is the default level of the library.
+        // -1 selects the library's default level.
         Compression::Gzip(level) => with(Codec::Gzip, Some(level).filter(|level| *level >= 0)),
         Compression::Snappy => with(Codec::Snappy, None),
         Compression::Lz4(level) => with(Codec::Lz4, Some(level)),

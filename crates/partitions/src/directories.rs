@@ -1,7 +1,7 @@
-//! The log directories, and the replicas in them.
+//! Manages the log directories and the replicas in them.
 //!
-//! It opens the partitions that were found at the start, creates new ones, and removes deleted ones, as the metadata
-//! says. A directory of which the metadata knows nothing at the start is not deleted, but renamed to `-stray`.
+//! Opens the partitions found at startup, creates new ones and removes deleted ones, according to the metadata. A
+//! partition directory that is not in the metadata at startup is renamed to `-stray` rather than deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -46,27 +46,27 @@ pub use moves::{MoveError, MoveView};
 use offline::Offline;
 pub use truncation::{Cut, Cuts};
 
-/// What the log directories take from the machine that they are on.
+/// Host properties and limits that the log directories depend on.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// Names the current run of the operating system, if it has such an id.
+    /// The operating system's boot id, if it has one.
     pub boot_id: Option<Vec<u8>>,
-    /// How many partitions may keep a file open.
+    /// Maximum number of partitions that may keep a file open.
     pub open_partitions_max: usize,
-    /// How many may do so while their syncs are due.
+    /// The higher limit that applies while partitions have pending syncs.
     pub open_partitions_hard_max: usize,
     /// Maximum size of each directory's journal in bytes.
     pub journal_bytes: usize,
 }
 
 impl Machine {
-    /// The machine that this process runs on.
+    /// Returns the properties of the local host.
     pub fn local() -> Self {
         let limit = ottla_sys::open_files_max().unwrap_or(u64::MAX);
         let files = limit.min(MOST_OPEN);
         Self {
             boot_id: std::fs::read("/proc/sys/kernel/random/boot_id").ok(),
-            // The other half is for connections, and for files that are read.
+            // The other half is left for connections and for files opened for reading.
             open_partitions_max: usize::try_from(files / 2).unwrap_or(usize::MAX),
             open_partitions_hard_max: usize::try_from(limit / 8 * 5).unwrap_or(usize::MAX),
             journal_bytes: JOURNAL_BYTES,
@@ -74,27 +74,28 @@ impl Machine {
     }
 }
 
-/// State of a log directory for tools.
+/// A log directory's state, as reported to tools.
 #[derive(Clone, Debug, Default)]
 pub struct DirectoryView {
-    /// Where it is, as configured.
+    /// The configured path.
     pub path: String,
-    /// Whether it has failed.
+    /// Whether the directory has failed.
     pub offline: bool,
-    /// Whether it gets no new partitions.
+    /// Whether the directory is closed to new partitions.
     pub cordoned: bool,
-    /// Size of its file system, or -1.
+    /// Size of the file system, or -1.
     pub total_bytes: i64,
-    /// Free space of its file system, or -1. It is 0 while the directory is full, which a quota may cause, too.
+    /// Free space on the file system, or -1. It is 0 while the directory is full, which includes an exceeded disk
+    /// quota.
     pub usable_bytes: i64,
-    /// What keeps it from taking records, if anything does.
+    /// The resource shortage that prevents appends, if any.
     pub shortage: Option<Shortage>,
     /// Reserved space that has not been released.
     pub reserved_bytes: u64,
 }
 
 impl DirectoryView {
-    /// Describes a directory that is in service, with the size of its file system.
+    /// Describes an online directory, including the size of its file system.
     pub fn online(path: &Path, shortage: Option<Shortage>, reserved_bytes: u64) -> Self {
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let (space, is_full) =
@@ -118,41 +119,41 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     dirs: Vec<DataDir<S>>,
     /// Partitions that cannot be served.
     offline: Mutex<BTreeMap<PartitionId, Offline<S>>>,
-    /// Partitions with damaged records that are still served, with the start of the damaged segment.
+    /// Partitions with corrupt records that are still served, with the start of the corrupt segment.
     damaged: Mutex<BTreeMap<PartitionId, Offset>>,
-    /// Served replicas whose log may lack committed records. They are removed when the partition has a leader.
+    /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
     lacking: Mutex<BTreeMap<PartitionId, LogCondition>>,
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,
-    /// Served partitions whose recovery or repair is to be tried again.
+    /// Served partitions whose recovery or repair must be retried.
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
     deletions: Mutex<Vec<Deletion>>,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
-    /// Held from collecting the lines of a checkpoint until it is written.
+    /// Held from collecting a checkpoint's entries until the file is written.
     checkpointing: Mutex<()>,
     checkpoints_due: AtomicBool,
-    /// The first metadata has been applied.
+    /// Whether the first metadata image has been applied.
     has_metadata: AtomicBool,
-    /// Logs that the metadata does not know have been set aside.
+    /// Whether logs that are not in the metadata have been renamed to `-stray`.
     strays_set: AtomicBool,
     assignments: assignments::Assignments,
     moves: moves::Moves<S>,
-    /// Notified when a directory fails, or a partition has met a shortage.
+    /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
-    /// Notified when the controller must learn of directories before the next heartbeat is due.
+    /// Notified when a directory change must be reported to the controller before the next heartbeat is due.
     pub beat_soon: Notify,
     /// Whether the failure of each directory has been handled.
     handled: Mutex<Vec<bool>>,
-    /// A large change of the metadata was applied, after which free memory can be returned to the system.
+    /// Set after applying a large metadata change, so that free memory is returned to the operating system.
     metadata_loaded: AtomicBool,
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Takes over the opened directories, and starts a flusher for each.
+    /// Takes ownership of the opened directories and starts a flusher for each.
     ///
     /// # Errors
-    /// A checkpoint is malformed, or the system cannot start a thread.
+    /// Fails if a checkpoint is malformed or a thread cannot be spawned.
     pub(crate) fn open(
         node: Arc<NodeContext>,
         partitions: Arc<Partitions<S>>,
@@ -179,13 +180,14 @@ impl<S: Storage> LogDirectories<S> {
             let Some(log) = &dir.log else { continue };
             if let Some(folded) = log.folded() {
                 let (dir, segments, bytes) = (&dir.path, folded.segments, folded.bytes);
-                tracing::info!(dir, segments, bytes, "the journal was put back after a crash");
+                tracing::info!(dir, segments, bytes, "replayed the journal after a crash");
             }
             for path in log.quarantined().iter().map(|path| path.display()) {
-                tracing::warn!(%path, "batches in the journal do not continue their segment; they are quarantined, and the segment is unchanged");
+                tracing::warn!(%path, "journal batches are not contiguous with their segment; quarantined them and left the \
+                     segment unchanged");
             }
             dir.handle.set_reserve(log.reserve().clone(), log.storage().clone());
-            // On a small disk the journal would take most of the space, because each commit takes a block.
+            // On a small disk the journal would use most of the space, because each commit occupies a block.
             let total = log.storage().space(log.path()).ok().flatten().map(|space| space.total);
             let share = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
             dir.handle
@@ -218,17 +220,17 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Ids of the directories that work.
+    /// Ids of the online directories.
     pub fn online_directories(&self) -> Vec<DirectoryId> {
         self.dirs.iter().filter(|dir| !dir.is_offline()).filter_map(|dir| dir.id).collect()
     }
 
-    /// Ids of the failed directories, as far as they are known.
+    /// Ids of the failed directories, where known.
     pub fn offline_directories(&self) -> Vec<DirectoryId> {
         self.dirs.iter().filter(|dir| dir.is_offline()).filter_map(|dir| dir.id).collect()
     }
 
-    /// How many directories have failed.
+    /// Number of failed directories.
     pub fn offline_directory_count(&self) -> usize {
         self.dirs.iter().filter(|dir| dir.is_offline()).count()
     }
@@ -243,12 +245,12 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().any(|dir| dir.path == path && dir.is_offline())
     }
 
-    /// Whether the directory at this path is cordoned: it gets no new partitions.
+    /// Whether the directory at this path is cordoned, i.e. closed to new partitions.
     pub fn is_path_cordoned(&self, path: &str) -> bool {
         self.dirs.iter().any(|dir| dir.path == path && dir.is_cordoned())
     }
 
-    /// Appends that the directory at this path has rejected because of a shortage since the start.
+    /// Number of appends that the directory at this path has rejected since startup because of a resource shortage.
     pub fn rejected_appends(&self, path: &str) -> u64 {
         self.dirs.iter().filter(|dir| dir.path == path).map(|dir| dir.handle.rejected()).sum()
     }
@@ -270,18 +272,18 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Position of the directory with this id.
+    /// Index of the directory with this id.
     fn place_of(&self, id: DirectoryId) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.id == Some(id))
     }
 
-    /// The directories in service that cannot take records, and what they lack.
+    /// The online directories that cannot accept appends, each with the resource it has run out of.
     pub fn shortages(&self) -> Vec<(&str, Shortage)> {
         let online = self.dirs.iter().filter(|dir| !dir.is_offline());
         online.filter_map(|dir| Some((dir.path.as_str(), dir.handle.shortage()?))).collect()
     }
 
-    /// State of the directories for tools, in configured order.
+    /// The state of each directory as reported to tools, in configured order.
     pub fn views(&self) -> Vec<DirectoryView> {
         let view = |dir: &DataDir<S>| {
             let path = dir.path.clone();
@@ -301,14 +303,14 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().map(view).collect()
     }
 
-    /// Broker epoch of the last run, if it closed every directory cleanly.
+    /// Broker epoch of the previous run, if it closed every directory cleanly.
     pub fn previous_epoch(&self) -> Option<BrokerEpoch> {
         let first = self.dirs.first()?.previous_epoch?;
         self.dirs.iter().all(|dir| dir.previous_epoch == Some(first)).then_some(first)
     }
 
-    /// Closes every partition, and writes the clean shutdown mark to the directories where this succeeded. `unclean`
-    /// names a directory in which something else could not be closed.
+    /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. `unclean`
+    /// is a directory in which something else failed to close.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
         let epoch = epoch.filter(|_| !self.has_falsely_eligible_replicas());
         self.close_moves();
@@ -324,7 +326,8 @@ impl<S: Storage> LogDirectories<S> {
         for (dir, _) in self.shortages().into_iter().filter(|(_, it)| *it == Shortage::Space) {
             tracing::warn!(
                 dir,
-                "the disk is full: records are synced, but the next start recovers the logs as after a crash"
+                "the disk is full: records are synced, but the next startup will recover the logs as after an \
+                 unclean shutdown"
             );
         }
         for partition in self.partitions.all() {
@@ -334,8 +337,7 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
-        // Partitions that could not be opened must be checked as thoroughly at the next start, so their directories get
-        // no mark.
+        // Partitions that failed to open need the same checks at the next startup, so their directories get no marker.
         for place in self.offline.lock().values().filter_map(Offline::place) {
             if let Some(clean) = clean.get_mut(place) {
                 *clean = false;
@@ -343,37 +345,38 @@ impl<S: Storage> LogDirectories<S> {
         }
         for (dir, clean) in self.dirs.iter().zip(&mut clean).filter(|(_, clean)| **clean) {
             if let Err(error) = dir.handle.close_journal() {
-                tracing::error!(dir = dir.path, %error, "cannot remove the journal");
+                tracing::error!(dir = dir.path, %error, "failed to remove the journal");
                 *clean = false;
             }
         }
-        // A deleted log was not closed, and the next start may find it under its own name.
+        // A deleted log was not closed, and the next startup may find it under its original name.
         for place in self.finish_deletions() {
             clean.get_mut(place).into_iter().for_each(|clean| *clean = false);
         }
         self.write_checkpoints();
         for ((place, dir), _) in self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
         {
-            // A directory with logs that the metadata has not mentioned yet stays unclean: they were not checked.
+            // A directory stays unclean if it has logs that the metadata has not mentioned yet, because they were never
+            // checked.
             let checked = self.has_metadata.load(Ordering::Acquire) && dir.is_checked();
-            // A clean start trusts the checkpoints.
+            // A startup after a clean shutdown trusts the checkpoints.
             let done = checked && dir.checkpoints.lock().are_written();
             let Some(log) = dir.online().filter(|_| done) else { continue };
             if let Err(error) = self.store_sizes(place, log, epoch) {
-                tracing::warn!(dir = dir.path, %error, "cannot store the sizes of the logs");
+                tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
             }
             if let Err(error) = log.write_clean_mark(CleanShutdown { broker_epoch: epoch }) {
-                tracing::error!(dir = dir.path, %error, "cannot write the clean shutdown mark");
+                tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
             }
         }
     }
 }
 
-/// Maximum number of bytes of a directory's journal. While one file of it is written, the partitions with records in
-/// the full ones are synced: 2,000 partitions on a disk that needs 3 ms for a sync take one and a half seconds.
+/// Maximum size of a directory's journal in bytes. While one journal file is being written, the partitions with records
+/// in the full files are synced: this takes 1.5 s for 2,000 partitions on a disk with 3 ms per sync.
 const JOURNAL_BYTES: usize = 128 << 20;
-/// The journal takes at most this fraction of its file system.
+/// The journal may use at most `1 / JOURNAL_FRACTION` of its file system.
 const JOURNAL_FRACTION: u64 = 8;
 
-/// More open files than this gain nothing: opening one takes microseconds.
+/// Keeping more files open than this gains nothing, since opening a file takes microseconds.
 const MOST_OPEN: u64 = 20_000;

@@ -1,7 +1,7 @@
-//! A log directory as its partitions see it: syncs, open files and failures.
+//! The handle through which partitions use their log directory: syncs, open files and failures.
 //!
-//! A directory that has failed stays out of service until the next start, as in Kafka. A full disk is no failure, nor
-//! is a process that has run out of file descriptors or memory: see [`shortages`].
+//! A failed directory stays offline until the next restart, as in Kafka. A full disk is not a failure, and neither is
+//! running out of file descriptors or memory: see [`shortages`].
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) use open_files::FileOwner;
 use open_files::OpenFiles;
 use shortages::Shortages;
 
-/// Handle of one log directory.
+/// Handle to one log directory.
 #[derive(Debug)]
 pub struct Directory<S: Storage = FsStorage> {
     place: usize,
@@ -31,15 +31,15 @@ pub struct Directory<S: Storage = FsStorage> {
     shortages: Shortages<S>,
     full_links: FullLinks,
     failed: AtomicBool,
-    /// Notified when a directory fails, or a partition starves.
+    /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
 }
 
 impl<S: Storage> Directory<S> {
-    /// Starts the flusher of a directory, of which so many partitions may keep files open.
+    /// Starts the directory's flusher. At most `max_open_partitions` partitions may keep files open.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(
         place: usize,
         path: String,
@@ -57,22 +57,22 @@ impl<S: Storage> Directory<S> {
         &self.open_files
     }
 
-    /// Position in the broker's list of directories.
+    /// Index in the broker's list of log directories.
     pub(crate) fn place(&self) -> usize {
         self.place
     }
 
-    /// Queues a partition for a sync; `hurry` says that a client or replica waits for it.
+    /// Queues a partition for a sync. `urgent` means that a client or replica is waiting for it.
     pub(crate) fn request_flush(&self, partition: Arc<dyn SyncTarget<S>>, hurry: bool) {
         self.flusher.request(partition, hurry);
     }
 
-    /// Syncs the queued partitions at once, because a client or replica waits.
+    /// Syncs the queued partitions immediately, because a client or replica is waiting.
     pub(crate) fn hurry(&self) {
         self.flusher.hurry();
     }
 
-    /// Records the duration of syncs in this histogram from now on.
+    /// Sets the histogram that records sync durations.
     pub(crate) fn measure_syncs(&self, times: Arc<ottla_metrics::Histogram>) {
         self.flusher.measure(times);
     }
@@ -82,30 +82,30 @@ impl<S: Storage> Directory<S> {
         self.flusher.took(time);
     }
 
-    /// Makes the partitions share syncs in this journal from now on.
+    /// Enables group commit through `journal`.
     pub(crate) fn share_syncs(self: &Arc<Self>, journal: Journal<S>) {
         self.flusher.share(journal, Arc::downgrade(self));
     }
 
-    /// Removes the journal, once all partitions are closed without an error.
+    /// Removes the journal. Called once all partitions have closed without error.
     ///
     /// # Errors
-    /// The disk failed.
+    /// Fails on a disk error.
     pub(crate) fn close_journal(&self) -> io::Result<()> {
         self.flusher.journal().map_or(Ok(()), |journal| journal.close())
     }
 
-    /// Syncs the queued partitions, then ends the flusher.
+    /// Syncs the queued partitions, then stops the flusher.
     pub(crate) fn close(&self) {
         self.flusher.close();
     }
 
-    /// Whether it has failed.
+    /// Whether the directory has failed.
     pub(crate) fn is_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Handles a disk error; the first one that is the disk's fault takes the directory out of service.
+    /// Handles an I/O error. The first error that indicates a disk failure takes the directory offline.
     pub(crate) fn report(&self, error: &io::Error) {
         if let Some(shortage) = Shortage::of(error) {
             return self.note_shortage(shortage);
@@ -113,7 +113,7 @@ impl<S: Storage> Directory<S> {
         if !is_name_taken(error) && !self.failed.swap(true, Ordering::AcqRel) {
             let dir = &self.path;
             tracing::error!(dir, %error, "the log directory failed and is offline");
-            // The journal is kept for the next start, because the partitions' files are not synced any more.
+            // Keep the journal for the next startup, because the partitions' files will no longer be synced.
             if let Some(journal) = self.flusher.journal() {
                 journal.keep();
             }
@@ -122,7 +122,7 @@ impl<S: Storage> Directory<S> {
     }
 }
 
-/// Whether a directory was to get a name that another one has, which says nothing about the disk.
+/// Whether the error is a directory name conflict, which does not indicate a disk failure.
 fn is_name_taken(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::DirectoryNotEmpty)
 }

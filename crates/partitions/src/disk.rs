@@ -1,10 +1,10 @@
-//! Reads that must wait for the disk. They get threads of their own, so that a consumer that catches up holds neither a
-//! thread of the runtime nor a partition's lock.
+//! Runs reads that block on the disk on separate threads, so that a lagging consumer holds neither a runtime thread nor
+//! a partition's lock.
 
 use ottla_codec::FileRange;
 use tokio::sync::Semaphore;
 
-/// Brings ranges of files into the page cache, a few at a time.
+/// Loads file ranges into the page cache, with limited concurrency.
 #[derive(Debug)]
 pub struct DiskReads(Semaphore);
 
@@ -15,7 +15,7 @@ impl Default for DiskReads {
 }
 
 impl DiskReads {
-    /// Returns when the ranges were read. An error shows when they are read again.
+    /// Completes once the ranges have been read. Errors are ignored here; they surface when the ranges are read again.
     pub async fn load(&self, ranges: Vec<FileRange>) {
         let _turn = self.0.acquire().await;
         let read = move || {
@@ -27,5 +27,5 @@ impl DiskReads {
     }
 }
 
-/// Enough for the queue of a disk.
+/// Enough concurrent reads to fill a disk's queue.
 const THREADS: usize = 16;

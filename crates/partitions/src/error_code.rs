@@ -1,7 +1,7 @@
-//! Maps errors of the log to Kafka's error codes.
+//! Maps log errors to Kafka error codes.
 //!
-//! Each match names every variant, so that a new error does not compile until its code is decided here. Whose fault an
-//! error is decides which details the client sees and which are only logged.
+//! Each match lists every variant, so that a new error does not compile until it has been given a code here. Who is at
+//! fault for an error determines which details the client sees and which are only logged.
 
 use ottla_log::{AppendError, LogError, ReadError, Shortage};
 use ottla_record::{BatchError, Fault, RecordsRefused, RefusedReason};
@@ -9,7 +9,7 @@ use ottla_types::{Blame, ErrorCode};
 
 use crate::refusal::Refusal;
 
-/// The error of a Produce answer for a refused append.
+/// Converts a failed append into the error for the Produce response.
 pub fn append_refusal(error: &AppendError) -> Refusal {
     let code = match error {
         AppendError::Batch(batch) => {
@@ -37,7 +37,7 @@ pub fn append_refusal(error: &AppendError) -> Refusal {
         | AppendError::Disk { .. } => ErrorCode::KafkaStorageError,
     };
     match error.blame() {
-        // The log directory logs a shortage once.
+        // The log directory already logs each shortage once.
         Blame::Operator if Shortage::of(error).is_some() => Refusal::with_text(
             code,
             "the broker is out of disk space or file descriptors; see its log",
@@ -52,8 +52,8 @@ pub fn append_refusal(error: &AppendError) -> Refusal {
     }
 }
 
-/// Whether the answer has the log start offset beside the error. Kafka sends it for errors that its log finds, but not
-/// for damaged or oversized batches, nor for checks before the log.
+/// Whether the response includes the log start offset along with the error. Kafka includes it for errors raised by its
+/// log, but not for corrupt or oversized batches or for checks made before the append.
 pub(crate) fn tells_log_start(error: &AppendError) -> bool {
     match error {
         AppendError::Batch(batch) => !matches!(batch.fault(), Fault::Corrupt | Fault::Format),
@@ -64,7 +64,7 @@ pub(crate) fn tells_log_start(error: &AppendError) -> bool {
         | AppendError::WrongEnd { .. }
         | AppendError::Failed
         | AppendError::Disk { .. } => false,
-        // Errors that only the log can find.
+        // Errors that only the log can detect.
         AppendError::Records(_)
         | AppendError::Recompress(_)
         | AppendError::NoTransaction(_)
@@ -96,10 +96,10 @@ fn records_refusal(refused: &RecordsRefused) -> Refusal {
                 .map(|record| {
                     let text = match record.reason {
                         RefusedReason::MissingKey => {
-                            "a record of a compacted topic needs a key".to_owned()
+                            "a record in a compacted topic must have a key".to_owned()
                         }
                         RefusedReason::Timestamp(time) => {
-                            format!("timestamp {time} is outside of what the topic accepts")
+                            format!("timestamp {time} is outside the range that the topic accepts")
                         }
                     };
                     (i32::try_from(record.index).unwrap_or(i32::MAX), text)
@@ -111,14 +111,14 @@ fn records_refusal(refused: &RecordsRefused) -> Refusal {
 }
 
 fn batch_error(error: &BatchError) -> ErrorCode {
-    // Kafka has no error for these two, so producers get an unknown server error.
+    // Kafka has no error code for these two, so producers get an unknown server error.
     if matches!(error, BatchError::UnknownCodec(_) | BatchError::Decompress { .. }) {
         return ErrorCode::UnknownServerError;
     }
     match error.fault() {
         Fault::Corrupt => ErrorCode::CorruptMessage,
         Fault::Invalid => ErrorCode::InvalidRecord,
-        // Kafka 4 answers this for message formats before version 2.
+        // Kafka 4 returns `InvalidRecord` for message formats before version 2 (`Fault::Format`).
         Fault::Timestamp => ErrorCode::InvalidTimestamp,
         Fault::Format => ErrorCode::InvalidRecord,
         Fault::Codec => ErrorCode::UnsupportedCompressionType,
@@ -131,7 +131,7 @@ pub fn read_error(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt { .. } => {
-            tracing::error!(%error, "damaged data is not served");
+            tracing::error!(%error, "not serving corrupt data");
             ErrorCode::CorruptMessage
         }
         ReadError::Disk(source) => {
@@ -143,13 +143,13 @@ pub fn read_error(error: &ReadError) -> ErrorCode {
     }
 }
 
-/// The error code for a failed change of a log.
+/// The error code for a failed log modification.
 pub fn log_error(error: &LogError) -> ErrorCode {
     match error {
         LogError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         LogError::Read(read) => read_error(read),
         LogError::Failed | LogError::Disk(_) => {
-            tracing::error!(%error, source = std::error::Error::source(error), "log failed");
+            tracing::error!(%error, source = std::error::Error::source(error), "log operation failed");
             ErrorCode::KafkaStorageError
         }
     }
@@ -163,9 +163,8 @@ mod tests {
 
     use super::*;
 
-    /// J13 (KAFKA-14034): after an error that they do not know, producers start a new sequence, and then a retry is no
-    /// longer recognised as a duplicate. So an append that may have reached the log must fail with an error that they
-    /// know.
+    /// J13 (KAFKA-14034): after an unrecognised error, producers start a new sequence, so a retry is no longer detected
+    /// as a duplicate. An append that may have reached the log must therefore fail with an error that they recognise.
     #[test]
     fn producers_know_the_errors_of_disks() {
         let (at, source) = (Offset::ZERO, || io::Error::other("x"));

@@ -1,9 +1,9 @@
-//! Replicates partitions from their leaders, with `num.replica.fetchers` tasks for each leading broker, however many
+//! Replicates partitions from their leaders, with `num.replica.fetchers` tasks per source broker regardless of how many
 //! partitions it leads.
 //!
-//! Crate `replica` decides what the next Fetch asks for; the task sends it and appends the answer to the logs. A fetch
-//! offset promises the leader that all records before it are durable here, so the next Fetch waits for the sync.
-//! [`diverged`] repairs logs that differ from the leader's.
+//! The `replica` crate plans the next Fetch; the task sends it and appends the response to the logs. A fetch offset
+//! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync. [`diverged`]
+//! repairs logs that diverge from the leader's.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ mod figures;
 use figures::Figures;
 
 type Key = (TopicId, PartitionIndex);
-/// A leader, and the number of the fetcher among those for this leader.
+/// Identifies a fetcher: the source broker, and the fetcher's number for that broker.
 type Source = (NodeId, u32);
 
 /// All fetchers of this broker.
@@ -49,7 +49,7 @@ pub struct Fetchers<S: Storage = FsStorage> {
     state: Mutex<State<S>>,
 }
 
-/// A running task, as the other threads see it.
+/// Handle to a running fetcher task.
 struct Running<S: Storage> {
     inbox: Arc<Inbox<S>>,
     figures: Arc<Figures>,
@@ -58,12 +58,12 @@ struct Running<S: Storage> {
 
 struct State<S: Storage> {
     tasks: BTreeMap<Source, Running<S>>,
-    /// From where each partition is fetched.
+    /// The fetcher that each partition is assigned to.
     sources: HashMap<Key, Source>,
     closed: bool,
 }
 
-/// Messages to a task.
+/// Pending messages for a fetcher task.
 struct Inbox<S: Storage> {
     changes: Mutex<Vec<Change<S>>>,
     ready: Notify,
@@ -82,7 +82,7 @@ impl<S: Storage> Inbox<S> {
 }
 
 impl<S: Storage> Fetchers<S> {
-    /// Fetchers whose tasks run on the current runtime.
+    /// Creates the manager. Its tasks run on the current runtime.
     pub(crate) fn new(
         node: Arc<NodeContext>,
         directories: Arc<LogDirectories<S>>,
@@ -94,7 +94,8 @@ impl<S: Storage> Fetchers<S> {
         Self { node, directories, throttles, stats, runtime, state }
     }
 
-    /// Fetches a partition from `leader`; `None` stops that, because this broker leads or the partition has no leader.
+    /// Starts fetching a partition from `leader`. `None` stops fetching, because this broker is the leader or there is
+    /// no leader.
     pub(crate) fn follow(&self, partition: &Arc<Partition<S>>, leader: Option<NodeId>) {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let count = self.node.config.load().replication.fetchers.max(1);
@@ -117,7 +118,7 @@ impl<S: Storage> Fetchers<S> {
         running.inbox.tell(Change::Follow(partition.clone()));
     }
 
-    /// Forgets a partition that is no longer here.
+    /// Removes a partition that this broker no longer hosts.
     pub(crate) fn forget(&self, topic: TopicId, index: PartitionIndex) {
         let mut state = self.state.lock();
         let key = (topic, index);
@@ -126,7 +127,7 @@ impl<S: Storage> Fetchers<S> {
         }
     }
 
-    /// Ends all tasks; no log is written to afterwards.
+    /// Stops all tasks. They write to no log afterwards.
     pub async fn stop(&self) {
         let tasks = {
             let mut state = self.state.lock();
@@ -149,7 +150,7 @@ impl<S: Storage> State<S> {
     }
 }
 
-/// One task.
+/// A task that fetches from one source broker.
 struct Task<S: Storage> {
     node: Arc<NodeContext>,
     directories: Arc<LogDirectories<S>>,
@@ -165,9 +166,9 @@ struct Task<S: Storage> {
     failures: u32,
 }
 
-/// Pause after a leader could not be reached; doubles up to `replica.fetch.backoff.ms`.
+/// Initial backoff when the leader is unreachable; doubles up to `replica.fetch.backoff.ms`.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
-/// Failures in a row after which a warning is logged.
+/// Number of consecutive failures after which a warning is logged.
 const FAILURES_TOLD: u32 = 8;
 const FAILURES_COUNTED: u32 = 16;
 
@@ -199,8 +200,8 @@ impl<S: Storage> Task<S> {
 
     async fn run(mut self) {
         loop {
-            // Records from an earlier leader, or from before a crash, may not be durable yet. The first fetch offset
-            // promises that they are.
+            // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
+            // offset implies that they are.
             until_durable(&self.take_changes()).await;
             self.hold_throttled();
             let (leader, partitions) = (self.leader, &self.partitions);
@@ -217,14 +218,14 @@ impl<S: Storage> Task<S> {
                     self.take(response).await;
                 }
                 Err(error) => {
-                    // A single failure is normal after a leader has died. One that stays unreachable is worth one
+                    // A single failure is normal after a leader has died. A leader that stays unreachable is worth one
                     // warning.
                     match self.failures == FAILURES_TOLD {
                         true => {
-                            tracing::warn!(leader = %self.leader, %error, "nothing can be fetched")
+                            tracing::warn!(leader = %self.leader, %error, "fetch requests to the leader keep failing")
                         }
                         false => {
-                            tracing::debug!(leader = %self.leader, %error, "nothing could be fetched")
+                            tracing::debug!(leader = %self.leader, %error, "error sending fetch request")
                         }
                     }
                     self.link.close();
@@ -232,7 +233,7 @@ impl<S: Storage> Task<S> {
                     let longest = self.node.config.load().replication.fetch_backoff;
                     let pause = PAUSE_FIRST.saturating_mul(1 << self.failures).min(longest);
                     self.failures = (self.failures + 1).min(FAILURES_COUNTED);
-                    // A change ends the pause, for example a new leader.
+                    // Any change, such as a new leader, cuts the backoff short.
                     let _ = tokio::time::timeout(pause, self.inbox.ready.notified()).await;
                 }
             }
@@ -265,7 +266,7 @@ impl<S: Storage> Task<S> {
         let config = self.node.config.load();
         let until = self.throttles.exceeded_until(End::Follower, &config.replication, now);
         let Some(until) = until else { return };
-        // Checks again after a while, because the quota may change.
+        // Check again after a while, because the quota may change.
         let until = until.min(now.after(config.replication.fetch_backoff));
         let own = self.node.id();
         for (key, partition) in &self.partitions {
@@ -351,12 +352,12 @@ impl<S: Storage> Task<S> {
         send_fitted(&connection, request).await
     }
 
-    /// Puts an answer into the logs, and waits until it is durable.
+    /// Appends a fetch response to the logs and waits until the records are durable.
     async fn take(&mut self, response: FetchResponse) {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => self.core.answered(response.session_id),
             other => {
-                tracing::debug!(leader = %self.leader, ?other, "the fetch session starts over");
+                tracing::debug!(leader = %self.leader, ?other, "fetch response has an error; resetting the fetch session");
                 return self.core.restart();
             }
         }
@@ -379,7 +380,7 @@ impl<S: Storage> Task<S> {
                 }
             }
         }
-        // A sync that was under way does not count for a log that was cut meanwhile.
+        // A sync that was in progress does not apply to a log that has been truncated in the meantime.
         let cut = parted.iter().map(|(partition, ..)| partition);
         grown.extend(cut.chain(outside.iter().map(|(partition, _)| partition)).cloned());
         if !parted.is_empty() {
@@ -406,7 +407,7 @@ impl<S: Storage> Task<S> {
             Some(ErrorCode::OffsetOutOfRange) => return Taken::Outside,
             other => {
                 let name = partition.topic_partition();
-                tracing::debug!(partition = %name, leader = %self.leader, ?other, "not fetched");
+                tracing::debug!(partition = %name, leader = %self.leader, ?other, "fetch failed for partition");
                 let longest = self.node.config.load().replication.fetch_backoff;
                 self.core.failed(key, self.node.clock.now(), longest);
                 return Taken::Nothing;
@@ -456,9 +457,9 @@ impl<S: Storage> Task<S> {
             Err(FollowError::Begins(first)) => Taken::Begins(first, fetched),
             Err(FollowError::Refused(error)) => {
                 let partition = partition.topic_partition();
-                // The log directory logs a shortage once.
+                // The log directory already logs each shortage once.
                 if Shortage::of(&error).is_none() {
-                    tracing::warn!(%partition, leader = %self.leader, %error, "records of the leader are refused");
+                    tracing::warn!(%partition, leader = %self.leader, %error, "failed to append records fetched from the leader");
                 }
                 let longest = self.node.config.load().replication.fetch_backoff;
                 self.core.failed(key, self.node.clock.now(), longest);
@@ -473,26 +474,27 @@ impl<S: Storage> Task<S> {
     }
 }
 
-/// What is left to do after one partition's answer.
+/// The result of processing one partition in a fetch response.
 enum Taken {
-    /// Nothing is left to do.
+    /// No further action is needed.
     Nothing,
     /// Records were appended.
     Grown,
-    /// The log diverges from the leader's. Holds the last epoch in common and where it ends for the leader, if there is
+    /// The log diverges from the leader's. Holds the last common epoch and its end offset on the leader, if there is
     /// one.
     Parted(Option<EpochEnd>),
     /// The fetch offset is outside the leader's log.
     Outside,
-    /// The log must restart at this offset before these records are appended: their first batch begins before the start
-    /// of this log or of the leader's, or all records of this log are deleted.
+    /// The log must be fully truncated and restarted at this offset before these records are appended: their first
+    /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
     Begins(Offset, FromLeader),
 }
 
 /// Waits until all records of these partitions are as durable as configured.
 pub async fn until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
     let mut pending: Vec<_> = partitions.iter().collect();
-    // Any change of a partition's metadata ends the wait too, so each is asked until it has nothing left to sync.
+    // Any change to a partition's metadata also ends the wait, so each partition is polled until it has nothing left to
+    // sync.
     while !pending.is_empty() {
         let wait = Wait::new(pending.len() + 1);
         pending.retain(|partition| {
@@ -507,7 +509,7 @@ pub async fn until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
     }
 }
 
-/// The name of a topic, as requests without ids want it.
+/// The partition's topic name, for requests that do not use topic ids.
 fn name_of<S: Storage>(partition: &Partition<S>) -> Str {
     Str::from(partition.topic().as_str())
 }

@@ -1,10 +1,10 @@
-//! Group commit: one thread for each log directory syncs the partitions that were appended to.
+//! Group commit: one thread per log directory syncs the partitions that have been appended to.
 //!
-//! An append queues its partition once. When the partition's turn comes, one sync covers everything that was appended
-//! until then, and the requests that wait for the high watermark are answered. Several partitions can share a sync too:
-//! their new records are written to the directory's journal ([`Journal`]), and other threads sync their own files later
-//! ([`syncers`]). While no client waits, the thread pauses [`LINGER`] between two syncs, because a sync costs the same
-//! for much data as for little. The thread sleeps when nothing is queued.
+//! An append queues its partition once. When the partition is dequeued, a single sync covers everything appended so
+//! far, and the requests waiting for the high watermark complete. Several partitions can also share a sync: their new
+//! records are written to the directory's journal ([`Journal`]), and other threads sync the partitions' own files later
+//! ([`syncers`]). While no client is waiting, the thread lingers for [`LINGER`] between syncs, because a sync costs
+//! about the same regardless of the amount of data. The thread sleeps when the queue is empty.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -21,28 +21,29 @@ mod syncers;
 
 use syncers::Syncers;
 
-/// A partition whose records are synced.
+/// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
-    /// Returns the unsynced records for the journal, if there are at most `most` bytes and the journal can take them.
+    /// Returns the unsynced records for the journal, if they total at most `max_bytes` and the journal can accept them.
     fn prepare_share(&self, journal: &Arc<Journal<S>>, most: usize) -> Pending<S>;
 
-    /// Raises the high watermark after the journal's commit. False if the journal does not hold the records, or the
-    /// log's files have changed since; then they must be synced.
+    /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
+    /// the log's files have changed since, in which case the files must be synced.
     fn complete_share(&self, share: &Share<S::File>) -> bool;
 
-    /// Syncs the log's files and raises the high watermark. False if the log has failed, or has met a shortage.
+    /// Syncs the log's files and advances the high watermark. Returns false if the log has failed or hit a resource
+    /// shortage.
     fn flush(&self) -> bool;
 }
 
-/// A partition, and its records that are to be written to the journal.
+/// A partition, and its records to write to the journal.
 type Shared<S> = (Arc<dyn SyncTarget<S>>, Share<<S as Storage>::File>);
 
 #[derive(Debug)]
 struct Queue<S: Storage> {
     partitions: VecDeque<Arc<dyn SyncTarget<S>>>,
-    /// A client or a replica waits for a sync.
+    /// Whether a client or replica is waiting for a sync.
     hurry: bool,
-    /// Full files of the journal are to be released, even if no partition is queued.
+    /// Whether full journal files must be released even if no partition is queued.
     settle: bool,
     closed: bool,
 }
@@ -51,15 +52,15 @@ struct Queue<S: Storage> {
 struct Inner<S: Storage> {
     queue: Mutex<Queue<S>>,
     work: Condvar,
-    /// None if the directory failed before it was opened.
+    /// Not set if the directory failed before it was opened.
     journal: OnceLock<Arc<Journal<S>>>,
-    /// The directory to which errors of the journal are reported.
+    /// The directory to which journal errors are reported.
     owner: OnceLock<Weak<Directory<S>>>,
-    /// Records how long syncs take.
+    /// Histogram of sync durations.
     times: OnceLock<Arc<Histogram>>,
 }
 
-/// Handle of the thread that syncs one log directory.
+/// Handle to the thread that syncs one log directory.
 #[derive(Debug)]
 pub(crate) struct Flusher<S: Storage> {
     inner: Arc<Inner<S>>,
@@ -67,10 +68,10 @@ pub(crate) struct Flusher<S: Storage> {
 }
 
 impl<S: Storage> Flusher<S> {
-    /// Starts the thread; `name` ends up in the thread's name.
+    /// Starts the thread, with `name` as the suffix of its name.
     ///
     /// # Errors
-    /// If the system cannot start a thread.
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn start(name: &str) -> io::Result<Self> {
         let queue = Mutex::new(Queue {
             partitions: VecDeque::new(),
@@ -85,7 +86,7 @@ impl<S: Storage> Flusher<S> {
         Ok(Self { inner, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Makes partitions share syncs in this journal from now on.
+    /// Enables group commit through `journal`.
     pub(crate) fn share(&self, journal: Journal<S>, owner: Weak<Directory<S>>) {
         let _ = self.inner.owner.set(owner);
         let _ = self.inner.journal.set(Arc::new(journal));
@@ -96,21 +97,21 @@ impl<S: Storage> Flusher<S> {
         self.inner.journal.get()
     }
 
-    /// Queues a partition, to be synced at once if a client waits for it. The caller makes sure that it is queued only
-    /// once.
+    /// Queues a partition for a sync, which starts immediately if `urgent` is set. The caller must not queue a
+    /// partition twice.
     pub(crate) fn request(&self, partition: Arc<dyn SyncTarget<S>>, hurry: bool) {
         let mut queue = self.inner.queue.lock();
         let news = queue.partitions.is_empty() || (hurry && !queue.hurry);
         queue.partitions.push_back(partition);
         queue.hurry |= hurry;
         drop(queue);
-        // The thread is woken only if this changes what it waits for.
+        // Wake the thread only if its wait condition has changed.
         if news {
             self.inner.work.notify_one();
         }
     }
 
-    /// Syncs the queued partitions without a pause, because a client waits.
+    /// Syncs the queued partitions without lingering, because a client is waiting.
     pub(crate) fn hurry(&self) {
         let mut queue = self.inner.queue.lock();
         let news = !queue.hurry;
@@ -121,7 +122,7 @@ impl<S: Storage> Flusher<S> {
         }
     }
 
-    /// Frees the journal's space while the disk is full. It takes a few calls.
+    /// Suspends or resumes the journal. Suspending frees its space while the disk is full, which takes several calls.
     pub(crate) fn suspend_journal(&self, suspend: bool) {
         let Some(journal) = self.journal() else { return };
         if !suspend {
@@ -133,7 +134,7 @@ impl<S: Storage> Flusher<S> {
         }
     }
 
-    /// Records the duration of syncs in this histogram from now on.
+    /// Sets the histogram that records sync durations.
     pub(crate) fn measure(&self, times: Arc<Histogram>) {
         let _ = self.inner.times.set(times);
     }
@@ -143,7 +144,7 @@ impl<S: Storage> Flusher<S> {
         self.inner.took(time);
     }
 
-    /// Syncs what is queued, then ends the thread.
+    /// Syncs the queued partitions, then stops the thread.
     pub(crate) fn close(&self) {
         self.inner.queue.lock().closed = true;
         self.inner.work.notify_one();
@@ -169,7 +170,8 @@ impl<S: Storage> Inner<S> {
         }
     }
 
-    /// Waits for partitions to sync, and returns whether the journal must be settled too. Neither, once it is closed.
+    /// Waits for work. Returns the partitions to sync and whether the journal must be settled; both are empty or false
+    /// once the flusher is closed.
     fn next(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
         let mut queue = self.queue.lock();
         while queue.partitions.is_empty() && !queue.settle && !queue.closed {
@@ -204,13 +206,13 @@ fn run<S: Storage>(mut round: Round<S>) {
     }
 }
 
-/// State of the thread between two rounds.
+/// The flusher thread's state across rounds.
 struct Round<S: Storage> {
     inner: Arc<Inner<S>>,
     syncers: Syncers<S>,
-    /// Average duration of a sync of little data.
+    /// Moving average of the duration of a small sync.
     sync_time: Duration,
-    /// Partitions with records in each file of the journal.
+    /// The partitions with records in each journal file.
     in_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
 }
 
@@ -245,7 +247,7 @@ impl<S: Storage> Round<S> {
         self.commit(journal, shares, bytes);
     }
 
-    /// Has the partitions in the oldest full file of the journal synced, so that it can be released.
+    /// Schedules syncs for the partitions in the oldest full journal file, so that the file can be released.
     fn settle(&mut self, journal: &Arc<Journal<S>>) {
         if !self.syncers.resume_settling()
             && let Some(file) = journal.oldest_full()
@@ -256,7 +258,7 @@ impl<S: Storage> Round<S> {
     }
 
     fn commit(&mut self, journal: &Journal<S>, shares: Vec<Shared<S>>, bytes: usize) {
-        // A single partition is synced in its own files: through the journal it would be written twice.
+        // Sync a single partition directly: going through the journal would write it twice.
         if shares.len() < 2 {
             return shares.iter().for_each(|(partition, _)| _ = partition.flush());
         }
@@ -284,26 +286,26 @@ impl<S: Storage> Round<S> {
             }
             Err(error) => {
                 self.inner.report(&error);
-                // A partition that has moved meanwhile does not fail with this directory.
+                // A partition that has moved in the meantime does not fail with this directory.
                 shares.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
             }
         }
     }
 }
 
-/// Maximum number of bytes of a partition for which a second write, to the journal, costs less than a sync of its own.
+/// The largest amount of partition data for which an extra write to the journal costs less than a separate sync.
 fn worth_sharing(sync_time: Duration) -> usize {
     let bytes = sync_time.as_micros() * BYTES_A_MICROSECOND;
     usize::try_from(bytes).unwrap_or(usize::MAX).clamp(16 << 10, 1 << 20)
 }
 
-/// Least throughput that is expected of a disk: 200 MB a second.
+/// Minimum expected disk throughput: 200 MB/s.
 const BYTES_A_MICROSECOND: u128 = 200;
-/// A sync of up to so many bytes takes as long as one of a single byte.
+/// A sync of up to this many bytes takes as long as a sync of a single byte.
 const LITTLE: usize = 64 << 10;
-/// Maximum number of bytes in one commit of the journal, so that the first partitions do not wait for too many others.
+/// Maximum number of bytes per journal commit, so that the first partitions do not wait for too many others.
 const COMMIT_MAX: usize = 1 << 20;
 
-/// Pause before records are synced that no client waits for. It delays no answer; only readers that do not wait see the
-/// high watermark so much later.
+/// Delay before syncing records that no client is waiting for. It delays no response; only readers that do not wait see
+/// the high watermark advance this much later.
 const LINGER: Duration = Duration::from_millis(10);

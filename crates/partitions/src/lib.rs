@@ -1,7 +1,7 @@
-//! Partitions of a broker: log directories, replication, retention and compaction.
+//! A broker's partitions: log directories, replication, retention and compaction.
 //!
-//! [`ReplicaManager`] makes the parts, each from those that it uses, and tells them what the metadata changes; no part
-//! knows it. Handlers ask it for a [`Partition`].
+//! [`ReplicaManager`] wires the components together and passes metadata changes on to them; no component depends on it.
+//! Request handlers use it to look up a [`Partition`].
 
 #![doc = include_str!("../README.md")]
 

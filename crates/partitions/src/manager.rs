@@ -1,4 +1,4 @@
-//! Everything that a broker stores.
+//! The replica manager, which owns everything that a broker stores.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,32 +24,32 @@ use crate::stats::BrokerTopicStats;
 use crate::throttles::Throttles;
 use crate::upkeep::{Duties, Housekeeping, Upkeep};
 
-/// The log directories of a broker, the partitions in them, and what works on them.
+/// A broker's log directories, the partitions in them, and the components that operate on them.
 ///
-/// It makes these parts, each from those that it uses, and tells them what the metadata changes.
+/// Wires these components together and passes metadata changes on to them.
 pub struct ReplicaManager<S: Storage = FsStorage> {
     /// This node.
     pub node: Arc<NodeContext>,
-    /// Partitions that have a replica here.
+    /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions<S>>,
-    /// Log directories and what happens in them.
+    /// The log directories.
     pub directories: Arc<LogDirectories<S>>,
     /// Compacts logs.
     pub cleaner: Arc<Cleaner<S>>,
     /// Verifies logs.
     pub scrub: Arc<Scrub<S>>,
-    /// Partitions that this broker leads and whose ISR is to change.
+    /// Pending ISR changes for the partitions that this broker leads.
     pub isr_changes: Arc<IsrChanges<S>>,
-    /// Follow the leaders of partitions that have a replica here.
+    /// Fetch from the leaders of the partitions that this broker follows.
     pub fetchers: Arc<Fetchers<S>>,
-    /// Limits of replication.
+    /// Replication quotas.
     pub throttles: Arc<Throttles>,
-    /// Notified when this broker begins to lead partitions that others follow: their fetches return, so that the next
-    /// ones may name those.
+    /// Notified when this broker becomes leader of partitions with followers. Their pending fetches then return, so
+    /// that the next fetches can include those partitions.
     pub new_followers: NewFollowers,
-    /// Traffic of the partitions.
+    /// Per-topic traffic metrics.
     pub stats: Arc<BrokerTopicStats>,
-    /// The node refuses to start, and is about to end.
+    /// Whether the node has refused to start and is about to exit.
     refused: AtomicBool,
 }
 
@@ -59,37 +59,37 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
     }
 }
 
-/// When this broker last began to lead partitions that others follow.
+/// Tracks when this broker last became leader of partitions with followers.
 #[derive(Debug, Default)]
 pub struct NewFollowers {
-    /// Notified then.
+    /// Notified on each such leadership change.
     pub changed: tokio::sync::Notify,
     at: AtomicU64,
 }
 
 impl NewFollowers {
-    /// Notes that it does so now.
+    /// Records that this broker has just become leader of a partition with followers.
     pub fn expect(&self, now: MonoTime) {
         self.at.store(now.as_nanos(), Ordering::Release);
         self.changed.notify_waiters();
     }
 
-    /// Whether followers may not have heard of their new leader yet.
+    /// Whether followers may not have learned of their new leader yet.
     pub fn are_expected(&self, now: MonoTime) -> bool {
         let at = self.at.load(Ordering::Acquire);
         at > 0 && now.since(MonoTime::from_nanos(at)) < NEW_FOLLOWERS
     }
 }
 
-/// A follower reads metadata at about the same time as its leader.
+/// How long new followers are expected: a follower applies a metadata change at about the same time as its leader.
 const NEW_FOLLOWERS: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl<S: Storage> ReplicaManager<S> {
-    /// Takes over the opened directories; partitions are opened when the metadata names them. Must be called inside a
-    /// tokio runtime.
+    /// Takes ownership of the opened directories. Partitions are opened once the metadata assigns them to this broker.
+    /// Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// A checkpoint is malformed, or the system cannot start a thread.
+    /// Fails if a checkpoint is malformed or a thread cannot be spawned.
     pub fn open(
         node: Arc<NodeContext>,
         directories: Vec<Found<S>>,
@@ -126,12 +126,12 @@ impl<S: Storage> ReplicaManager<S> {
         })
     }
 
-    /// Starts the task that does the regular work on partitions and directories.
+    /// Starts the periodic housekeeping task for partitions and directories.
     pub fn start_upkeep(&self) -> Upkeep {
         Upkeep::start(self.housekeeping())
     }
 
-    /// The regular work, for a caller that runs it by itself.
+    /// Returns the housekeeping schedule, for a caller that drives it directly.
     pub fn housekeeping(&self) -> Housekeeping<S> {
         Housekeeping::new(Duties {
             node: self.node.clone(),
@@ -144,7 +144,7 @@ impl<S: Storage> ReplicaManager<S> {
         })
     }
 
-    /// Brings the partitions in line with a new image. Called for each image, in order.
+    /// Applies a new metadata image to the partitions. Called for each image, in order.
     pub fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
         if let Some(reason) = self.directories.tiered_log(delta, image) {
             self.refused.store(true, Ordering::Release);
@@ -206,7 +206,7 @@ impl<S: Storage> ReplicaManager<S> {
         state: &PartitionState,
         image: &ClusterImage,
     ) {
-        // The fetcher has dropped a log that had failed.
+        // The fetcher has dropped a failed log, so treat a recovered one as new.
         let before = before.filter(|_| !self.directories.recover_failed(partition));
         let replication = replication(state, self.node.id());
         let starved = starved_replicas(state, image);
@@ -231,7 +231,7 @@ impl<S: Storage> ReplicaManager<S> {
         }
     }
 
-    /// Starts fetching from the partition's leader, unless this broker leads.
+    /// Starts fetching from the partition's leader, unless this broker is the leader.
     fn follow(
         &self,
         partition: &Arc<Partition<S>>,
@@ -250,7 +250,7 @@ impl<S: Storage> ReplicaManager<S> {
         }
     }
 
-    /// Tells all partitions which brokers are fenced or shutting down, so that none waits for them.
+    /// Notifies all partitions of the brokers that are fenced or shutting down, so that no partition waits for them.
     fn note_brokers_that_left(&self, delta: &ImageDelta, image: &ClusterImage) {
         let changed = delta.brokers.iter().map(|(node, _)| *node);
         let left: Vec<NodeId> = changed.filter(|node| !image.is_active(*node)).collect();
@@ -262,7 +262,8 @@ impl<S: Storage> ReplicaManager<S> {
         }
     }
 
-    /// Applies changed configs of topics; `all` says that settings of the node have changed, too.
+    /// Applies topic config changes. `broker_config_changed` means that the node's settings have changed too, which
+    /// affects all partitions.
     pub fn apply_configs(&self, delta: &ImageDelta, image: &ClusterImage, all: bool) {
         let mut configs = PartitionConfigs::default();
         let mut set = |partition: Arc<Partition<S>>| {
@@ -278,9 +279,9 @@ impl<S: Storage> ReplicaManager<S> {
         }
     }
 
-    /// The partition, if this broker leads it or at least has it; else why not.
+    /// Returns the partition if this broker hosts it, as leader or not; otherwise the error for the client.
     ///
-    /// `hosted` is what [`Partitions::find`] found for the same id and name.
+    /// `hosted` is the result of [`Partitions::find`] for the same id and name.
     pub fn leader(
         &self,
         hosted: Option<&Arc<HostedTopic<S>>>,
@@ -310,7 +311,7 @@ impl<S: Storage> ReplicaManager<S> {
         Err(code.into())
     }
 
-    /// Leader and epoch of a partition, for hints to clients.
+    /// A partition's leader and leader epoch, for the leader hint in responses.
     pub fn current_leader(
         &self,
         id: Option<TopicId>,
@@ -325,7 +326,7 @@ impl<S: Storage> ReplicaManager<S> {
         let state: &Arc<PartitionState> =
             topic.partitions.get(&PartitionIndex::from_wire(partition)?)?;
         let published = (state.leader, state.leader_epoch);
-        // A replica hears of a change of leaders before requests are answered from the same metadata.
+        // A replica learns of a leader change before that metadata is published to request handlers.
         let hosted = self.partitions.find(id, name);
         let heard = hosted.and_then(|topic| topic.at(partition)?.leader_elsewhere());
         let newest = heard.filter(|(_, epoch)| published.1 < *epoch).unwrap_or(published);

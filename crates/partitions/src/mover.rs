@@ -1,8 +1,8 @@
 //! Moves replicas between log directories in the background (KIP-113).
 //!
-//! One thread serves all moves in turn, in small steps, no faster than
-//! `replica.alter.log.dirs.io.max.bytes.per.second`. It sleeps while there is no move.
-//! [`LogDirectories`] executes the steps.
+//! A single thread advances all moves round-robin, in small steps, throttled to
+//! `replica.alter.log.dirs.io.max.bytes.per.second`. It sleeps while there are no moves. [`LogDirectories`] executes
+//! the steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,12 +15,12 @@ use ottla_types::MonoTime;
 
 use crate::directories::{LogDirectories, Step};
 
-/// Bytes of one step; also the most that is in memory.
+/// Maximum bytes copied per step, which also bounds memory use.
 const STEP: usize = 1 << 20;
-/// How often a move that cannot go on is looked at again.
+/// Interval at which a stalled move is retried.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Limits the bytes copied per second; at most one second's worth may be copied at once.
+/// Limits the bytes copied per second, with a burst of at most one second's worth.
 #[derive(Debug)]
 struct Throttle {
     allowance: u64,
@@ -36,7 +36,7 @@ impl Throttle {
     fn allowed(&mut self, now: MonoTime, per_second: u64) -> u64 {
         let nanos = u128::from(per_second) * now.since(self.seen).as_nanos();
         let fresh = u64::try_from(nanos / 1_000_000_000).unwrap_or(u64::MAX);
-        // An interval that is too short for a whole byte is counted next time.
+        // An interval too short to earn a whole byte carries over to the next call.
         if fresh > 0 || per_second == 0 {
             self.seen = now;
         }
@@ -44,8 +44,7 @@ impl Throttle {
         self.allowance
     }
 
-    /// Subtracts what was copied. That may be more than was allowed, because a batch is never split; later steps then
-    /// wait.
+    /// Charges the bytes copied. They may exceed the allowance, because a batch is never split; later steps then wait.
     fn copied(&mut self, bytes: usize, now: MonoTime, per_second: u64) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         if let Some(rest) = self.allowance.checked_sub(bytes) {
@@ -59,7 +58,7 @@ impl Throttle {
     }
 }
 
-/// The running thread.
+/// Handle to the replica mover thread.
 pub struct MoverThread<S: Storage = FsStorage> {
     directories: Arc<LogDirectories<S>>,
     stopped: Arc<AtomicBool>,
@@ -70,7 +69,7 @@ impl<S: Storage> MoverThread<S> {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(
         node: Arc<NodeContext>,
         directories: Arc<LogDirectories<S>>,
@@ -81,12 +80,12 @@ impl<S: Storage> MoverThread<S> {
         Ok(Self { directories, stopped, thread })
     }
 
-    /// Ends the thread after its current step.
+    /// Stops the thread after its current step.
     pub fn stop(self) {
         self.stopped.store(true, Ordering::Release);
         self.directories.mover().wake();
         if !self.thread.join() {
-            tracing::error!("the mover's thread panicked");
+            tracing::error!("the replica mover thread panicked");
         }
     }
 }
@@ -134,13 +133,13 @@ mod tests {
         throttle.copied(1_050, at(150), 1_000);
         assert_eq!(throttle.allowed(at(1_150), 1_000), 0);
         assert_eq!(throttle.allowed(at(1_250), 1_000), 100);
-        // At most one second's worth is saved up.
+        // At most one second's worth accumulates.
         assert_eq!(throttle.allowed(at(9_000), 1_000), 1_000);
-        // Other limits take effect at once.
+        // A changed limit takes effect immediately.
         assert_eq!(throttle.allowed(at(9_000), 10), 10);
         assert_eq!(throttle.allowed(at(10_000), 0), 0);
         assert_eq!(throttle.allowed(at(10_001), i64::MAX.unsigned_abs()), 9_223_372_036_854_775);
-        // The largest limit is as good as none.
+        // The maximum limit is effectively unlimited.
         assert!(throttle.allowed(at(11_001), i64::MAX.unsigned_abs()) > 1 << 60);
     }
 }

@@ -1,17 +1,17 @@
-//! The rate limit that threads working in the background share.
+//! The rate limiter shared by background threads.
 
 use std::time::Duration;
 
 use ottla_types::MonoTime;
 
-/// Charges bytes after they were used, so the next ones have to wait.
+/// Charges bytes after they have been used, which delays subsequent I/O.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     free_at: MonoTime,
 }
 
 impl Throttle {
-    /// Charges bytes that the caller has just read or written; returns when it may go on.
+    /// Charges bytes that the caller has just read or written, and returns the time at which it may continue.
     pub(crate) fn after(&mut self, now: MonoTime, bytes: usize, rate: Option<f64>) -> MonoTime {
         let Some(rate) = rate.filter(|rate| *rate > 0.0) else {
             self.free_at = now;
@@ -24,7 +24,7 @@ impl Throttle {
     }
 }
 
-/// The longest pause. Even with a very low limit threads must notice when the configuration changes.
+/// Maximum delay. Even with a very low limit, threads must eventually notice a config change.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
@@ -38,9 +38,13 @@ mod tests {
         let rate = Some(1000.0);
         assert_eq!(throttle.after(at(5000), 500, rate), at(5500));
         assert_eq!(throttle.after(at(5100), 100, rate), at(5600));
-        assert_eq!(throttle.after(at(9000), 100, rate), at(9100), "idle time is not saved up");
+        assert_eq!(throttle.after(at(9000), 100, rate), at(9100), "idle time must not accumulate");
         assert_eq!(throttle.after(at(9000), usize::MAX, None), at(9000));
-        assert_eq!(throttle.after(at(9000), 100, rate), at(9100), "nor are earlier debts");
+        assert_eq!(
+            throttle.after(at(9000), 100, rate),
+            at(9100),
+            "removing the limit must clear earlier debt"
+        );
         assert_eq!(throttle.after(at(9000), 100, Some(1e-300)), at(9100).after(LONGEST));
         assert_eq!(throttle.after(at(9000), 100, Some(0.0)), at(9000));
     }

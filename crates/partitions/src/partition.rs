@@ -1,9 +1,9 @@
-//! One partition on this broker: its replica and the waiting requests.
+//! A partition hosted on this broker: its replica and the requests waiting on it.
 //!
-//! Crate `replica` decides about log, role and high watermark; this module has the lock, wakes requests, watches open
-//! files and the disk, and translates to Kafka's error codes. One lock guards all of it; it is held briefly, never
-//! across a sync or an await. The high watermark is the offset up to which every in-sync replica is durable: synced
-//! with `ottla.durability=fsync`, written with `os`.
+//! The `replica` crate holds the logic for the log, role and high watermark. This module owns the lock, wakes waiting
+//! requests, tracks open files and disk state, and maps errors to Kafka's error codes. A single lock guards everything;
+//! it is held briefly, never across a sync or an await. The high watermark is the offset up to which records are
+//! durable on every in-sync replica: synced with `ottla.durability=fsync`, written with `os`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -45,31 +45,31 @@ pub use read::{Reach, ReadOutcome, ReadSpec, Reader};
 pub use stretch::Stretch;
 pub use upkeep::PartitionFigures;
 
-/// The part of the configuration that a partition uses.
+/// The configs that apply to a partition.
 #[derive(Clone, Debug)]
 pub struct PartitionConfig {
     /// Configuration of the log.
     pub(crate) log: Arc<LogConfig>,
-    /// When data counts as durable.
+    /// When records are considered durable.
     pub(crate) durability: Durability,
     /// `min.insync.replicas`.
     pub(crate) min_insync_replicas: usize,
     /// `file.delete.delay.ms`.
     pub(crate) file_delete_delay: Duration,
-    /// `flush.messages`: number of unsynced records that causes a sync; `None` is no limit.
+    /// `flush.messages`: the number of unsynced records that triggers a sync; `None` means no limit.
     pub(crate) flush_messages: Option<u64>,
-    /// `flush.ms`: age of unsynced records that causes a sync; `None` is no limit.
+    /// `flush.ms`: the age of unsynced records that triggers a sync; `None` means no limit.
     pub(crate) flush_age: Option<Duration>,
-    /// `replica.lag.time.max.ms` of the broker.
+    /// The broker's `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
-    /// Replicas that leaders send only within their replication quota.
+    /// Replicas subject to the leader replication quota.
     pub(crate) leader_throttled: ThrottledReplicas,
-    /// Replicas that followers fetch only within their replication quota.
+    /// Replicas subject to the follower replication quota.
     pub(crate) follower_throttled: ThrottledReplicas,
 }
 
 impl PartitionConfig {
-    /// When records are committed.
+    /// The settings that determine when records are committed.
     fn settings(&self) -> Settings {
         Settings {
             rules: Rules { min_isr: self.min_insync_replicas, lag_max: self.lag_max },
@@ -79,10 +79,10 @@ impl PartitionConfig {
     }
 }
 
-/// A log on the real disk.
+/// A log on the real file system.
 pub type FsLog = PartitionLog<FsStorage>;
 
-/// A partition that has a replica here.
+/// A partition with a replica on this broker.
 #[derive(Debug)]
 pub struct Partition<S: Storage = FsStorage> {
     topic_partition: TopicPartition,
@@ -90,31 +90,32 @@ pub struct Partition<S: Storage = FsStorage> {
     /// The log directory; it changes when the replica is moved.
     directory: ArcSwap<Directory<S>>,
     flush_queued: AtomicBool,
-    /// The next sync must sync the log's own files, even if the journal holds the records.
+    /// Whether the next sync must sync the log's own files, even if the journal holds the records.
     settle: AtomicBool,
-    /// Held during a sync of the log's files, so that there is one at a time.
+    /// Held while syncing the log's files, so that only one sync runs at a time.
     syncing: Mutex<()>,
     config: ArcSwap<PartitionConfig>,
     cleaning: compaction::Cleaning,
-    /// Copy of the replica's high watermark for readers without the lock.
+    /// Copy of the replica's high watermark, for lock-free reads.
     high_watermark: AtomicU64,
     state: Mutex<State<S>>,
 }
 
 #[derive(Debug)]
 struct State<S: Storage> {
-    /// None once the partition is deleted.
+    /// `None` once the partition is deleted.
     replica: Option<Replica<S>>,
     waiting: Waiting,
     /// Set while the log is about to be truncated.
     truncating_to: Option<CheckpointLimits>,
     /// Followers that cannot write, and so must not join the ISR even if they have all records.
     starved_followers: Box<[NodeId]>,
-    /// How often records may have been removed from the log's end.
+    /// Number of operations that may have truncated the log's tail.
     truncations: u64,
-    /// A high watermark below this lacks the last append that was acknowledged without waiting for it.
+    /// End offset of the last append that was acknowledged without waiting for the high watermark.
     acknowledged_early: Offset,
-    /// A shortage has failed the log, so that a recovery can be trusted without a restart.
+    /// Whether the log failed because of a resource shortage, in which case it can be recovered safely without a
+    /// restart.
     needs_recovery: bool,
     /// When the log was last seen without unsynced records.
     clean_at: MonoTime,
@@ -122,34 +123,34 @@ struct State<S: Storage> {
 }
 
 impl<S: Storage> State<S> {
-    /// None once the partition is deleted.
+    /// Returns `None` once the partition is deleted.
     fn log(&self) -> Option<&PartitionLog<S>> {
         self.replica.as_ref().map(Replica::log)
     }
 
-    /// None once the partition is deleted.
+    /// Returns `None` once the partition is deleted.
     fn log_mut(&mut self) -> Option<&mut PartitionLog<S>> {
         self.replica.as_mut().map(Replica::log_mut)
     }
 
-    /// None if the log has failed, or the partition is deleted.
+    /// Returns `None` if the log has failed or the partition is deleted.
     fn sound_log(&mut self) -> Option<&mut PartitionLog<S>> {
         self.log_mut().filter(|log| !log.is_failed())
     }
 }
 
-/// Whether the log has a file open; the directory limits how many do.
+/// Whether the log has a file open. The log directory limits the number of such logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Files {
     Closed,
-    /// Open, without an append since the last check for idle files.
+    /// Open, but with no append since the last check for idle files.
     Idle,
     Used,
 }
 
 impl<S: Storage> Partition<S> {
-    /// Takes over a recovered log. `checkpoint` is the high watermark that an earlier run stored. If this is the only
-    /// replica, everything on disk is committed.
+    /// Takes ownership of a recovered log. `checkpoint` is the high watermark checkpointed by an earlier run. If this
+    /// is the only replica, everything on disk is committed.
     pub(crate) fn new(
         log: PartitionLog<S>,
         directory: Arc<Directory<S>>,
@@ -185,7 +186,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Topic and number.
+    /// The topic name and partition index.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
@@ -200,12 +201,12 @@ impl<S: Storage> Partition<S> {
         self.topic_id
     }
 
-    /// The topic's id and the partition's number.
+    /// The topic id and partition index.
     pub fn id(&self) -> PartitionId {
         (self.topic_id, self.topic_partition.partition)
     }
 
-    /// Position of the log directory in the broker's list.
+    /// Index of the partition's log directory in the broker's list.
     pub fn directory(&self) -> usize {
         self.directory.load().place()
     }
@@ -215,12 +216,12 @@ impl<S: Storage> Partition<S> {
         Offset(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// Calls `look` with the replica; none once deleted.
+    /// Calls the closure with the replica. Returns `None` once the partition is deleted.
     fn look<T>(&self, look: impl FnOnce(&Replica<S>) -> T) -> Option<T> {
         self.state.lock().replica.as_ref().map(look)
     }
 
-    /// Wakes the requests that wait for these changes.
+    /// Publishes these changes and wakes the requests waiting for them.
     fn tell(&self, waiting: &mut Waiting, changes: &Changes) {
         if let Some(to) = changes.committed {
             self.high_watermark.store(to.0, Ordering::Release);
@@ -230,12 +231,12 @@ impl<S: Storage> Partition<S> {
             waiting.durable_to(to);
         }
         if changes.followers_start {
-            // DeleteRecords waits for the log start offsets of the followers.
+            // DeleteRecords waits for the followers' log start offsets.
             waiting.changed();
         }
     }
 
-    /// Releases the lock, and registers the log as one with open files if records were appended.
+    /// Releases the lock and, if records were appended, registers the log as having open files.
     fn note_use(self: &Arc<Self>, mut state: MutexGuard<'_, State<S>>, grown: bool) {
         let opened = grown && std::mem::replace(&mut state.files, Files::Used) == Files::Closed;
         drop(state);
@@ -244,8 +245,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Queues the partition with its directory's flusher, unless it is queued; `hurry` says that a request waits for
-    /// the sync.
+    /// Queues the partition with its directory's flusher, unless it is already queued. `urgent` means that a request is
+    /// waiting for the sync.
     fn request_flush(self: &Arc<Self>, hurry: bool) {
         if !self.flush_queued.swap(true, Ordering::AcqRel) {
             self.directory.load().request_flush(self.clone(), hurry);
@@ -268,12 +269,12 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Notifies a follower's session of changes from now on.
+    /// Subscribes a follower's fetch session to this partition's changes.
     pub fn watch(&self, changed: &Arc<ChangedPartitions>, key: &PartitionKey) {
         self.state.lock().waiting.replicas.add(changed, key);
     }
 
-    /// Wakes `wait` at the next change that a reader can see.
+    /// Wakes `wait` at the next change that is visible to readers.
     pub fn wake_at_change(&self, wait: &Arc<Wait>) {
         let mut state = self.state.lock();
         state.waiting.until_change(wait);
@@ -284,18 +285,18 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// The log's end, if only a sync on this broker is missing to commit it. A request that reads the high watermark
-    /// waits for that, so that it sees what was acknowledged with `acks=1`, as in Kafka.
+    /// The log end offset, if only a local sync is needed to commit it. A request that reads the high watermark waits
+    /// for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
     pub fn unsynced_end(&self) -> Option<Offset> {
         self.look(Replica::unsynced_end)?
     }
 
-    /// The log's end, if the in-sync followers have all records of this leader, so that none is lost if one takes over.
-    /// Also that of a failed log, which they cannot fetch from.
+    /// The log end offset, if the in-sync followers have all of this leader's records, so that a handover loses
+    /// nothing. Also returned for a failed log, which followers cannot fetch from.
     pub(crate) fn replicated_end(&self) -> Option<Offset> {
         self.look(|replica| {
             let end = replica.log().end_offset();
-            // Below min.insync.replicas the high watermark does not show it.
+            // With fewer than min.insync.replicas in sync, the high watermark does not reflect this.
             let is_fetched =
                 replica.leader().is_some_and(|it| it.in_sync() <= 1 + it.readable(end).count());
             (replica.log().is_failed() || replica.high_watermark() == end || is_fetched)
@@ -303,17 +304,17 @@ impl<S: Storage> Partition<S> {
         })?
     }
 
-    /// Whether records that were acknowledged with `acks=1` are not committed yet.
+    /// Whether any records acknowledged with `acks=1` are not committed yet.
     pub fn has_uncommitted_acknowledgements(&self) -> bool {
         self.high_watermark() < self.state.lock().acknowledged_early
     }
 
-    /// Checks after a wait whether an append is committed.
+    /// Checks, after a wait, whether an append is committed.
     pub fn check_committed(&self, appended: &Appended) -> Result<(), ErrorCode> {
         self.check_covered(appended.last_offset.next(), Some(appended.truncations))
     }
 
-    /// Waits until an append is committed, or cannot be any more.
+    /// Waits until an append is committed or can no longer be committed.
     pub async fn committed(&self, appended: &Appended) -> Result<(), ErrorCode> {
         self.wait_for_high_watermark(appended.last_offset.next()).await;
         self.check_committed(appended)
@@ -324,9 +325,9 @@ impl<S: Storage> Partition<S> {
         let was_truncated = truncations.is_some_and(|then| then != state.truncations);
         let replica = usable(&mut state.replica)?;
         match replica.role() {
-            // Another broker has led meanwhile, so there may be other records at these offsets.
+            // Another broker has been leader in the meantime, so these offsets may hold different records.
             _ if was_truncated => Err(ErrorCode::NotLeaderOrFollower),
-            // The new leader may have other records at these offsets.
+            // The new leader may have different records at these offsets.
             Role::Follower { alone: false, .. } => Err(ErrorCode::NotLeaderOrFollower),
             _ if replica.high_watermark() >= offset => Ok(()),
             Role::Follower { .. } => Err(ErrorCode::NotLeaderOrFollower),
@@ -337,8 +338,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Waits until the high watermark reaches `offset`, or cannot any more. Only for a caller that notices by itself if
-    /// another broker leads meanwhile; others need [`Partition::committed`].
+    /// Waits until the high watermark reaches `offset` or can no longer reach it. Only for callers that detect leader
+    /// changes themselves; others must use [`Partition::committed`].
     pub async fn covered(&self, offset: Offset) -> Result<(), ErrorCode> {
         self.wait_for_high_watermark(offset).await;
         self.check_covered(offset, None)
@@ -366,10 +367,10 @@ fn usable<S: Storage>(replica: &mut Option<Replica<S>>) -> Result<&mut Replica<S
     }
 }
 
-/// The leader epoch of a request that does not know it.
+/// The leader epoch in a request whose sender does not know the epoch.
 const ANY_EPOCH: i32 = -1;
 
-/// The replica, if this broker leads and the request has no other leader epoch (KIP-320).
+/// The replica, if this broker is the leader and the request's leader epoch matches (KIP-320).
 fn leading<S: Storage>(
     replica: &mut Option<Replica<S>>,
     epoch: i32,
@@ -380,7 +381,7 @@ fn leading<S: Storage>(
     Ok(replica)
 }
 
-/// Compares the leader epoch of a request with the current one (KIP-320), unless that is [`ANY_EPOCH`].
+/// Validates a request's leader epoch against the current one (KIP-320). [`ANY_EPOCH`] always passes.
 fn check_epoch(ours: LeaderEpoch, theirs: i32) -> Result<(), ErrorCode> {
     ottla_replica::check_epoch(ours, LeaderEpoch::from_wire(theirs))
 }

@@ -1,4 +1,4 @@
-//! The partitions with a replica on this broker, found by topic name or id.
+//! The partitions with a replica on this broker, indexed by topic name and id.
 //!
 //! Lookups clone an `Arc`, so that the map is locked only during the lookup.
 
@@ -12,29 +12,29 @@ use parking_lot::RwLock;
 
 use crate::partition::Partition;
 
-/// Names a partition even across a deletion and re-creation of its topic.
+/// Identifies a partition uniquely, even if its topic is deleted and recreated.
 pub type PartitionId = (TopicId, PartitionIndex);
 
 /// The partitions of one topic on this broker.
 #[derive(Debug)]
 pub struct HostedTopic<S: Storage = FsStorage> {
-    /// The topic's id; a topic that is deleted and created again gets another one.
+    /// The topic id. A topic that is deleted and recreated gets a new one.
     pub(crate) id: TopicId,
     partitions: RwLock<BTreeMap<PartitionIndex, Arc<Partition<S>>>>,
 }
 
 impl<S: Storage> HostedTopic<S> {
-    /// As [`HostedTopic::partition`], with an unchecked number from a request.
+    /// Like [`HostedTopic::partition`], but takes an unvalidated index from a request.
     pub fn at(&self, raw: i32) -> Option<Arc<Partition<S>>> {
         self.partition(PartitionIndex::from_wire(raw)?)
     }
 
-    /// The partition with this number, if this broker has a replica.
+    /// The partition with this index, if this broker has a replica.
     pub fn partition(&self, index: PartitionIndex) -> Option<Arc<Partition<S>>> {
         self.partitions.read().get(&index).cloned()
     }
 
-    /// All of its partitions, in order.
+    /// The topic's hosted partitions, in order.
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition<S>>> {
         self.partitions.read().values().cloned().collect()
     }
@@ -54,7 +54,7 @@ impl<S: Storage> Default for Partitions<S> {
 }
 
 impl<S: Storage> Partitions<S> {
-    /// The topic with this id or, without an id, with this name.
+    /// Finds a topic by id or, if `id` is `None`, by name.
     pub fn find(&self, id: Option<TopicId>, name: &str) -> Option<Arc<HostedTopic<S>>> {
         match id {
             None => self.by_name.get(name).map(|topic| topic.clone()),
@@ -65,17 +65,17 @@ impl<S: Storage> Partitions<S> {
         }
     }
 
-    /// One partition.
+    /// Finds a partition by topic name and index.
     pub fn get(&self, partition: &TopicPartition) -> Option<Arc<Partition<S>>> {
         self.find(None, &partition.topic)?.partition(partition.partition)
     }
 
-    /// The partition with this topic id and number.
+    /// Finds a partition by topic id and index.
     pub fn by_id(&self, (topic, index): PartitionId) -> Option<Arc<Partition<S>>> {
         self.find(Some(topic), "")?.partition(index)
     }
 
-    /// Adds a partition; false if there is one with the same name and number.
+    /// Adds a partition. Returns false if one with the same topic name and index already existed.
     pub(crate) fn insert(&self, partition: Arc<Partition<S>>) -> bool {
         let TopicPartition { topic, partition: index } = partition.topic_partition().clone();
         let id = partition.topic_id();
@@ -84,13 +84,13 @@ impl<S: Storage> Partitions<S> {
             .entry(topic.clone())
             .or_insert_with(|| Arc::new(HostedTopic { id, partitions: RwLock::default() }))
             .clone();
-        assert_eq!(hosted.id, id, "two topics of the name {topic}");
+        assert_eq!(hosted.id, id, "two topics are named {topic}");
         let fresh = hosted.partitions.write().insert(index, partition).is_none();
         self.names.insert(id, topic);
         fresh
     }
 
-    /// Removes a partition, and its topic with the last one.
+    /// Removes a partition, and also its topic if it was the last one.
     pub(crate) fn remove(&self, partition: &TopicPartition) -> Option<Arc<Partition<S>>> {
         let hosted = self.find(None, &partition.topic)?;
         let removed = hosted.partitions.write().remove(&partition.partition);

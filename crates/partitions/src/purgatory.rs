@@ -1,8 +1,8 @@
-//! Requests that wait: Produce for the high watermark, Fetch for records.
+//! Delayed requests: Produce waits for the high watermark, Fetch waits for records.
 //!
-//! A request creates one [`Wait`], registers it with every partition that it waits for, and awaits it with its own
-//! timeout. Partitions keep the waits in [`Waiting`], guarded by their own lock. An idle partition has only an empty
-//! list, no task and no timer.
+//! A request creates one [`Wait`], registers it with every partition that it waits on, and awaits it with its own
+//! timeout. Each partition keeps its waiters in [`Waiting`], guarded by the partition lock. An idle partition has only
+//! an empty list, with no task or timer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::changed::Sessions;
 
-/// One waiting request.
+/// A countdown latch for one delayed request.
 #[derive(Debug)]
 pub struct Wait {
     pending: AtomicUsize,
@@ -21,13 +21,13 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// A wait that ends after `events` calls of [`Wait::event`].
+    /// Creates a latch that completes after `events` calls to [`Wait::event`].
     pub fn new(events: usize) -> Arc<Self> {
         assert!(events > 0, "nothing to wait for");
         Arc::new(Self { pending: AtomicUsize::new(events), notify: Notify::new() })
     }
 
-    /// Counts one event; further ones after the last are ignored.
+    /// Counts down one event. Calls after the last event are ignored.
     pub fn event(&self) {
         let left = self
             .pending
@@ -43,23 +43,23 @@ impl Wait {
     }
 }
 
-/// The requests that wait for one partition.
+/// The requests waiting on one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    // In ascending order of offset.
+    // Sorted by ascending offset.
     produce: VecDeque<(Offset, Weak<Wait>)>,
     fetch: Vec<Weak<Wait>>,
     prune_at: usize,
-    /// Fetch sessions of followers, which also see uncommitted records.
+    /// Follower fetch sessions, which also see uncommitted records.
     pub(crate) replicas: Sessions,
-    /// Fetches of this replica to its leader: they wait until the records before their position are durable here.
+    /// This replica's fetches from its leader, which wait until the records before their fetch offset are durable here.
     durable: Vec<(Offset, Weak<Wait>)>,
 }
 
 impl Waiting {
     /// Wakes `wait` once the high watermark reaches `offset`.
     pub(crate) fn until_high_watermark(&mut self, offset: Offset, wait: &Arc<Wait>) {
-        // Nearly always the end of the list: requests arrive almost in the order of their appends.
+        // Almost always the end of the list, because requests arrive roughly in append order.
         let place = self.produce.partition_point(|(other, _)| *other <= offset);
         self.produce.insert(place, (offset, Arc::downgrade(wait)));
     }
@@ -69,7 +69,7 @@ impl Waiting {
         self.durable.push((offset, Arc::downgrade(wait)));
     }
 
-    /// Wakes the fetches that wait for this replica to be durable up to `to`.
+    /// Wakes the fetches that are waiting for this replica to be durable up to `to`.
     pub(crate) fn durable_to(&mut self, to: Offset) {
         self.durable.retain(|(offset, wait)| {
             let waits = to < *offset;
@@ -80,7 +80,8 @@ impl Waiting {
         });
     }
 
-    /// Wakes the fetches that wait for records after `end`, which the log no longer has: nothing would wake them later.
+    /// Wakes the fetches that are waiting for records after `end`. The log no longer has them, so nothing else would
+    /// wake these fetches.
     pub(crate) fn shortened_to(&mut self, end: Offset) {
         self.durable.retain(|(offset, wait)| {
             let waits = *offset <= end;
@@ -91,7 +92,7 @@ impl Waiting {
         });
     }
 
-    /// Wakes `wait` at the next change of the partition.
+    /// Wakes `wait` when the partition next changes.
     pub(crate) fn until_change(&mut self, wait: &Arc<Wait>) {
         // Requests that timed out leave dead entries, which are removed before the list doubles.
         if self.fetch.len() >= self.prune_at {
@@ -101,12 +102,12 @@ impl Waiting {
         self.fetch.push(Arc::downgrade(wait));
     }
 
-    /// Whether a request may be waiting.
+    /// Whether any request may be waiting.
     pub(crate) fn anybody(&self) -> bool {
         !self.produce.is_empty() || !self.fetch.is_empty()
     }
 
-    /// Wakes the requests that wait for the high watermark, which has moved up to `to`.
+    /// Wakes the requests that are waiting for the high watermark, which has advanced to `to`.
     pub(crate) fn high_watermark_moved(&mut self, to: Offset) {
         self.replicas.mark();
         while let Some((offset, _)) = self.produce.front()
@@ -119,12 +120,12 @@ impl Waiting {
         self.changed();
     }
 
-    /// Wakes the fetches that wait, because there is a change that they can see.
+    /// Wakes the waiting fetches, because a change is visible to them.
     pub(crate) fn changed(&mut self) {
         self.fetch.drain(..).for_each(|wait| wake(&wait));
     }
 
-    /// Wakes all requests, because the partition is out of service. They check again and find the reason.
+    /// Wakes all requests, because the partition is out of service. They recheck its state and get the error.
     pub(crate) fn abandon(&mut self) {
         self.produce.drain(..).for_each(|(_, wait)| wake(&wait));
         self.durable.drain(..).for_each(|(_, wait)| wake(&wait));
@@ -132,7 +133,7 @@ impl Waiting {
         self.changed();
     }
 
-    /// Number of Produce and Fetch requests that wait.
+    /// Number of waiting Produce and Fetch requests.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let produce = self.produce.iter().filter(|(_, wait)| wait.strong_count() > 0).count();
         (produce, self.fetch.iter().filter(|wait| wait.strong_count() > 0).count())

@@ -9,9 +9,9 @@ use ottla_types::{ErrorCode, InvalidTopicName, Offset};
 pub struct Refusal {
     /// Kafka's error code.
     pub code: ErrorCode,
-    /// Message for the client, if there is more to say than the code's name.
+    /// Message for the client, if it adds to the error code.
     text: Option<Cow<'static, str>>,
-    /// Log start offset, if the answer has it beside the error.
+    /// The log start offset, if the response includes it with the error.
     pub log_start_offset: Option<Offset>,
     /// Invalid records of a batch: index in the batch and reason.
     pub record_errors: Vec<(i32, String)>,

@@ -1,8 +1,9 @@
-//! Verifies closed segments in the background, at a bounded rate: damage is found before a client needs the records.
+//! Verifies closed segments in the background at a limited rate, so that corruption is found before a client needs the
+//! records.
 //!
-//! Every `ottla.scrub.interval.ms` one thread reads each log once, and ends. Findings are logged, counted, and listed
-//! at `/scrub`. Damaged indexes are rebuilt. Lost records are fetched from another replica if one is in sync; if not,
-//! the partition stays as it is, so that its intact records can be served.
+//! Every `ottla.scrub.interval.ms` a thread reads each log once and exits. Findings are logged, counted, and listed at
+//! `/scrub`. Corrupt indexes are rebuilt. Lost records are re-replicated if another replica is in sync; otherwise the
+//! partition is left as is, so that its intact records can be served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,20 +21,20 @@ use crate::pace::Throttle;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
 
-/// The scrub of a node.
+/// A node's background log verifier.
 pub struct Scrub<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     directories: Arc<LogDirectories<S>>,
     running: Mutex<Option<Thread>>,
     stopped: AtomicBool,
-    /// The rate limit; the thread waits here with `bell`.
+    /// The rate limiter. Its mutex is also the one paired with `wakeup`.
     waiting: Mutex<Throttle>,
     bell: Condvar,
     bytes: AtomicU64,
     passes: AtomicU64,
     damaged: AtomicU64,
-    /// The last result of each partition that has closed segments.
+    /// The latest result for each partition that has closed segments.
     results: Mutex<BTreeMap<TopicPartition, (WallTime, Verified)>>,
 }
 
@@ -58,7 +59,7 @@ impl<S: Storage> Scrub<S> {
         }
     }
 
-    /// Starts a pass, unless one is under way or it is turned off.
+    /// Starts a pass, unless one is in progress or scrubbing is disabled.
     pub fn start(self: &Arc<Self>) {
         let config = self.node.config.load();
         let mut running = self.running.lock();
@@ -70,37 +71,37 @@ impl<S: Storage> Scrub<S> {
         let thread = Thread::spawn("scrub".into(), move || pass(&theirs));
         match thread {
             Ok(thread) => *running = Some(thread),
-            Err(error) => tracing::error!(%error, "no thread to verify logs"),
+            Err(error) => tracing::error!(%error, "failed to spawn the scrub thread"),
         }
     }
 
-    /// Ends the current pass.
+    /// Aborts the current pass and stops scrubbing.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
         drop(self.waiting.lock());
         self.bell.notify_all();
         let running = self.running.lock().take();
         if running.is_some_and(|thread| !thread.join()) {
-            tracing::error!("the thread that verifies logs panicked");
+            tracing::error!("the scrub thread panicked");
         }
     }
 
-    /// Bytes verified since the start.
+    /// Bytes verified since startup.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Acquire)
     }
 
-    /// Passes that were completed.
+    /// Number of completed passes.
     pub fn passes(&self) -> u64 {
         self.passes.load(Ordering::Acquire)
     }
 
-    /// Damaged partitions in the last pass, or in the current one if those are more.
+    /// Number of corrupt partitions in the last pass or so far in the current one, whichever is higher.
     pub fn damaged(&self) -> u64 {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// The last result of each partition, and its time; partitions without closed segments have none.
+    /// The latest result for each partition, with its time. Partitions without closed segments have no entry.
     pub fn results(&self) -> BTreeMap<TopicPartition, (WallTime, Verified)> {
         self.results.lock().clone()
     }
@@ -110,7 +111,7 @@ impl<S: Storage> Scrub<S> {
         self.results.lock().retain(|name, _| here.contains(name));
     }
 
-    /// Waits until the rate limit allows more reads; breaks if the node stops or the scrub is turned off.
+    /// Waits until the rate limit allows more reads. Breaks if the node is shutting down or scrubbing is disabled.
     fn pace(&self, bytes: usize) -> ControlFlow<()> {
         self.bytes.fetch_add(bytes as u64, Ordering::AcqRel);
         let rate = self.node.config.load().scrub.bytes_per_second;
@@ -153,7 +154,7 @@ fn pass<S: Storage>(scrub: &Scrub<S>) {
             }
             Err(error) => {
                 let name = partition.topic_partition();
-                tracing::error!(partition = %name, %error, "a log could not be read to be verified");
+                tracing::error!(partition = %name, %error, "failed to read a log for verification");
             }
         }
     }
@@ -167,17 +168,17 @@ fn verify<S: Storage>(scrub: &Scrub<S>, partition: &Partition<S>) -> io::Result<
         return Ok(None);
     };
     let seen = job.run(&mut |bytes| scrub.pace(bytes))?;
-    // A log that was deleted meanwhile has no result.
+    // A log that was deleted in the meantime has no result.
     Ok(partition.with_log(|log| log.complete_scrub(job, seen)))
 }
 
 fn tell<S: Storage>(partition: &Partition<S>, seen: &Verified) {
     let name = partition.topic_partition();
     for finding in &seen.findings {
-        tracing::error!(partition = %name, %finding, "a log is damaged");
+        tracing::error!(partition = %name, %finding, "scrub found corruption in a log");
     }
     let Verified { segments, batches, bytes, .. } = seen;
     if seen.findings.is_empty() && !seen.stopped {
-        tracing::debug!(partition = %name, segments, batches, bytes, "a log is whole");
+        tracing::debug!(partition = %name, segments, batches, bytes, "scrub found no corruption in a log");
     }
 }

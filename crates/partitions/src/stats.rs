@@ -1,6 +1,6 @@
-//! Traffic of partitions (`BrokerTopicMetrics` of Kafka).
+//! Partition traffic metrics (Kafka's `BrokerTopicMetrics`).
 //!
-//! An update costs a few atomic additions, because metrics are looked up once and kept.
+//! An update costs only a few atomic additions, because each metric is looked up once and cached.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, TopicName};
 use crate::partition::{Appended, ReadOutcome};
 use crate::refusal::Refusal;
 
-/// Counts what clients and followers write and read, for the broker and for each topic.
+/// Counts the traffic of clients and followers, per broker and per topic.
 pub struct BrokerTopicStats {
     registry: Registry,
     broker: Arc<TopicMetrics>,
@@ -50,7 +50,7 @@ impl BrokerTopicStats {
         }
     }
 
-    /// Counts a refused batch, by topic if this broker has the topic.
+    /// Counts a rejected batch, also per topic if this broker hosts the topic.
     pub fn produce_failed(&self, topic: Option<&TopicName>, refusal: &Refusal, bytes: usize) {
         let code = refusal.code;
         let of_topic = topic.map(|topic| self.topic(topic));
@@ -64,7 +64,7 @@ impl BrokerTopicStats {
                 let bytes = u64::try_from(bytes).unwrap_or_default();
                 counted.mark(TopicEvent::BytesRejected, bytes);
             }
-            // The only reason for single invalid records is a missing key.
+            // A missing key is the only reason why individual records are invalid.
             ErrorCode::InvalidRecord => {
                 let records = u64::try_from(refusal.record_errors.len()).unwrap_or_default();
                 self.broker.mark(TopicEvent::NoKey, records);
@@ -77,19 +77,19 @@ impl BrokerTopicStats {
         }
     }
 
-    /// Counts the records of a partition that a consumer has fetched.
+    /// Counts a consumer's fetch from one partition.
     pub fn fetched(&self, read: &ReadOutcome) {
         let topic = self.topic(&read.topic);
         topic.mark(TopicEvent::Fetch, 1);
         topic.mark(TopicEvent::BytesOut, u64::try_from(read.bytes()).unwrap_or_default());
     }
 
-    /// Counts records for a member of a share group.
+    /// Counts bytes sent to a share group member.
     pub fn shared(&self, topic: &TopicName, bytes: usize) {
         self.topic(topic).mark(TopicEvent::BytesOut, u64::try_from(bytes).unwrap_or_default());
     }
 
-    /// Counts records from a leader; `moves` says that the replica is new in a reassignment.
+    /// Counts bytes fetched from a leader. `is_reassignment` means that a reassignment is adding the replica.
     pub fn replicated_in(&self, bytes: usize, moves: bool) {
         let bytes = u64::try_from(bytes).unwrap_or_default();
         self.broker.mark(TopicEvent::ReplicationBytesIn, bytes);
@@ -98,7 +98,7 @@ impl BrokerTopicStats {
         }
     }
 
-    /// Counts records for a follower; `moves` says that the replica is new in a reassignment.
+    /// Counts bytes sent to a follower. `is_reassignment` means that a reassignment is adding the replica.
     pub fn replicated_out(&self, bytes: usize, moves: bool) {
         let bytes = u64::try_from(bytes).unwrap_or_default();
         self.broker.mark(TopicEvent::ReplicationBytesOut, bytes);
@@ -107,7 +107,7 @@ impl BrokerTopicStats {
         }
     }
 
-    /// Counts a change of an ISR between these sizes.
+    /// Counts an ISR shrink or expansion, given the old and new sizes.
     pub fn isr_changed(&self, before: usize, after: usize) {
         let definition = match after.cmp(&before) {
             std::cmp::Ordering::Less => &table::ISR_SHRINKS,
@@ -117,12 +117,12 @@ impl BrokerTopicStats {
         self.registry.meter(definition, &[]).mark(1);
     }
 
-    /// Counts a change of an ISR that the controller has refused.
+    /// Counts an ISR change that the controller rejected.
     pub fn isr_change_failed(&self) {
         self.registry.meter(&table::FAILED_ISR_UPDATES, &[]).mark(1);
     }
 
-    /// Counts a partition that could not be read.
+    /// Counts a failed fetch from one partition.
     pub fn fetch_failed(&self, code: ErrorCode) {
         self.broker.mark(TopicEvent::Fetch, 1);
         if is_unexpected_of_fetch(code) {
@@ -130,13 +130,14 @@ impl BrokerTopicStats {
         }
     }
 
-    /// Counts partitions that this broker has become the leader of although committed records may be missing.
+    /// Counts partitions for which this broker became leader although committed records may be missing.
     pub fn led_with_losses(&self, partitions: u64) {
         self.registry.counter(&table::LEADERS_WITH_LOSSES, &[]).add(partitions);
     }
 }
 
-/// Whether a refused batch counts as a failure: not errors of the producer, nor those of a healthy cluster.
+/// Whether a produce error counts as a failed request. Producer errors, and errors that are normal in a healthy
+/// cluster, do not.
 fn is_unexpected_of_produce(code: ErrorCode) -> bool {
     !matches!(
         code,
@@ -150,7 +151,7 @@ fn is_unexpected_of_produce(code: ErrorCode) -> bool {
     )
 }
 
-/// Whether a failed read counts as a failure.
+/// Whether a fetch error counts as a failed request.
 fn is_unexpected_of_fetch(code: ErrorCode) -> bool {
     !matches!(
         code,

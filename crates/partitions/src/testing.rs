@@ -1,4 +1,4 @@
-//! Partitions without a cluster, for tests of this crate and of others.
+//! Standalone partitions for tests in this and other crates.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use ottla_types::{
 
 use crate::{Directory, Machine, Partition, PartitionConfig, ReplicaManager};
 
-/// The state of a partition with this broker as its only replica, which leads even if it is not in sync.
+/// The state of a partition whose only replica is on this broker. It is the leader even if it is not in sync.
 pub(crate) fn single(in_sync: bool) -> Replication {
     let own = NodeId(0);
     let assignment = Assignment {
@@ -29,7 +29,7 @@ pub(crate) fn single(in_sync: bool) -> Replication {
     Replication { own, leader: Some(own), assignment }
 }
 
-/// Kafka's defaults, but files are deleted at once.
+/// Kafka's defaults, except that files are deleted immediately.
 pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
     PartitionConfig {
         log: Arc::default(),
@@ -44,9 +44,9 @@ pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
     }
 }
 
-/// A partition with real files, and the log directory that it is in.
+/// A partition backed by real files, and its log directory.
 pub struct Alone {
-    /// The partition; this broker leads it.
+    /// The partition, led by this broker.
     pub partition: Arc<Partition>,
     directory: Arc<Directory>,
 }
@@ -57,7 +57,7 @@ impl Drop for Alone {
     }
 }
 
-/// Creates an empty partition in a folder.
+/// Creates an empty partition in a directory.
 ///
 /// # Panics
 /// If the disk fails.
@@ -67,20 +67,21 @@ pub fn alone(folder: &Path, name: TopicPartition, durability: Durability) -> Alo
     let log = config.log.clone();
     let log = PartitionLog::create(storage, folder, name, id, Offset::ZERO, log, now);
     let path = folder.display().to_string();
-    let directory = Directory::start(0, path, Arc::default(), 1).expect("a thread can be started");
+    let directory =
+        Directory::start(0, path, Arc::default(), 1).expect("failed to spawn the flusher thread");
     let (directory, only) = (Arc::new(directory), single(true));
-    let log = log.expect("the folder can be written to");
+    let log = log.expect("failed to create the log");
     let start = MonoTime::ZERO;
     let partition = Partition::new(log, directory.clone(), Arc::new(config), &only, None, start);
     Alone { partition: Arc::new(partition), directory }
 }
 
-/// Changes whether the partition's only replica is in sync; if it is not, nothing is committed.
+/// Sets whether the partition's only replica is in sync. If it is not, nothing is committed.
 pub fn lead(partition: &Partition, in_sync: bool) {
     partition.set_replication(&single(in_sync), MonoTime::ZERO);
 }
 
-/// What a node without log directories stores. Must be called inside a tokio runtime.
+/// A replica manager without log directories. Must be called inside a tokio runtime.
 pub fn empty_manager() -> Arc<ReplicaManager> {
     let settings = [
         ("process.roles", "broker,controller"),
@@ -103,6 +104,6 @@ pub fn empty_manager() -> Arc<ReplicaManager> {
         Arc::new(NodeContext::new(Clock::start(), identity, layers, config, Outgoing::default()));
     Arc::new(
         ReplicaManager::open(node, Vec::new(), &Machine::local())
-            .expect("there is no directory to fail"),
+            .expect("opening cannot fail without log directories"),
     )
 }

@@ -1,11 +1,11 @@
-//! Replication quotas: how fast throttled replicas are copied from and to this broker (KIP-73).
+//! Replication quotas, which limit the rate at which throttled replicas are copied from and to this broker (KIP-73).
 
 use ottla_config::{QuotaWindow, ReplicationConfig};
 use ottla_quota::{QuotaRules, ReplicationQuota, Window};
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
-/// Direction of a replication quota.
+/// The side of replication that a quota applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// For records that leaders on this broker send.
@@ -35,7 +35,7 @@ impl Throttles {
         self.of(end).lock().record(bytes, &rules(end, config), now);
     }
 
-    /// If the quota is exceeded, the time at which it may no longer be.
+    /// If the quota is exceeded, the earliest time at which it may no longer be.
     pub fn exceeded_until(
         &self,
         end: End,
@@ -61,7 +61,7 @@ fn rules(end: End, config: &ReplicationConfig) -> QuotaRules {
     }
 }
 
-/// The window of a quota's configuration, for crate `quota`.
+/// Converts a quota window config to the `quota` crate's type.
 pub fn window(config: &QuotaWindow) -> Window {
     Window { samples: config.samples, sample_length: config.sample_length }
 }

@@ -1,4 +1,4 @@
-//! The task that does the regular work on partitions and log directories, each when it is due.
+//! The task that runs periodic work on partitions and log directories.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +18,16 @@ use crate::fetcher::Fetchers;
 use crate::partitions::Partitions;
 use crate::scrub::Scrub;
 
-/// How often the schedule is checked; no interval in it is shorter than a second.
+/// How often the schedule is checked. No scheduled interval is shorter than a second.
 const TICK: Duration = Duration::from_secs(1);
 
-/// An idle file is closed after this time, or after twice this time at most.
+/// An idle file is closed after between one and two times this interval.
 const FILES_IDLE: Duration = Duration::from_secs(30);
 
-/// The first scrub of all logs starts after this time at the latest.
+/// Maximum delay before the first scrub of all logs.
 const SCRUB_FIRST: Duration = Duration::from_secs(3600);
 
-/// Handle of the task.
+/// Handle to the housekeeping task.
 pub struct Upkeep {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -59,16 +59,16 @@ impl Upkeep {
         Self { stop, task }
     }
 
-    /// Ends the task after its current work.
+    /// Stops the task after its current work.
     pub async fn stop(self) {
         self.stop.send_replace(true);
         if self.task.await.is_err() {
-            tracing::error!("upkeep did not end cleanly");
+            tracing::error!("the housekeeping task did not stop cleanly");
         }
     }
 }
 
-/// The regular work of a broker's storage, and when each part is due.
+/// A broker's periodic storage tasks and their schedule.
 pub struct Housekeeping<S: Storage> {
     duties: Duties<S>,
     schedule: Mutex<Schedule>,
@@ -79,21 +79,21 @@ impl<S: Storage> Housekeeping<S> {
         Self { schedule: Mutex::new(Schedule::new(&duties.node)), duties }
     }
 
-    /// Runs what is due. Call it once a second; it waits for the disk.
+    /// Runs the tasks that are due. Call it once per second. Blocks on disk I/O.
     pub fn tick(&self) {
         self.duties.handle_failures();
         self.duties.directories.relieve_shortages();
         self.duties.run(&mut self.schedule.lock());
     }
 
-    /// Handles failed log directories and new shortages before the next tick.
+    /// Handles failed log directories and new shortages without waiting for the next tick.
     pub fn handle_alarm(&self) {
         self.duties.handle_failures();
         self.duties.directories.yield_starved();
     }
 }
 
-/// When each regular task is due.
+/// When each periodic task is next due.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     retention: MonoTime,
@@ -106,7 +106,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule after a start.
+    /// The initial schedule at startup.
     fn new(node: &NodeContext) -> Self {
         let (config, now) = (node.config.load(), node.clock.now());
         let first = now.after(config.logs.initial_task_delay);
@@ -116,14 +116,14 @@ impl Schedule {
             high_watermarks: now.after(config.replication.high_watermark_checkpoint_interval),
             idle_files: first,
             compaction: now,
-            // Otherwise a broker that is restarted every day would never start a scrub.
+            // Capped, because otherwise a broker that is restarted daily would never scrub.
             scrub: first.after(config.scrub.interval.min(SCRUB_FIRST)),
             followers: now,
         }
     }
 }
 
-/// The parts that have regular work.
+/// The components that have periodic work.
 pub(crate) struct Duties<S: Storage> {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) partitions: Arc<Partitions<S>>,
@@ -159,7 +159,7 @@ impl<S: Storage> Duties<S> {
             self.cleaner.look();
         }
         if schedule.followers <= now {
-            // As often as in Kafka: twice within `replica.lag.time.max.ms`.
+            // Same frequency as Kafka: twice per `replica.lag.time.max.ms`.
             schedule.followers = now.after(config.replication.lag_max / 2);
             self.check_followers(now);
         }
@@ -181,17 +181,17 @@ impl<S: Storage> Duties<S> {
             }
             if let Some(from) = partition.damage_before_follower(now) {
                 let name = partition.topic_partition();
-                tracing::error!(partition = %name, %from, "a follower is stuck, because records are damaged here");
+                tracing::error!(partition = %name, %from, "a follower is stuck because this leader's log is corrupt");
                 self.directories.mend(&partition, from);
             }
         }
     }
 
-    /// Takes newly failed log directories out of service, and ends the process if it cannot go on.
+    /// Takes newly failed log directories offline, and exits the process if the broker cannot continue.
     fn handle_failures(&self) {
         let Some(failed) = self.directories.fail_partitions() else { return };
         for partition in failed {
-            // Without this the leader would still get fetches for the partition, and take the replica for in sync.
+            // Otherwise the leader would keep receiving fetches for the partition and consider the replica in sync.
             self.fetchers.forget(partition.topic_id(), partition.topic_partition().partition);
         }
         self.directories.beat_soon.notify_one();

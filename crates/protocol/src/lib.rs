@@ -1,11 +1,11 @@
 //! Kafka's requests and responses at every version, generated from schema tables.
 //!
-//! One struct stands for all versions of a message. Decoding copies no string and no payload:
-//! both are slices of the frame. Fields that a version lacks get their defaults; encoding a value
-//! that the version cannot carry is an error, unless the schema calls the field ignorable. A
-//! version that a message does not have is an error value, never a panic.
+//! One struct represents all versions of a message. Decoding is zero-copy: strings and payloads are slices of the
+//! frame. Fields that are absent from a version get their defaults; encoding a value that the version cannot represent
+//! is an error, unless the schema marks the field as ignorable. An unsupported version returns an error and never
+//! panics.
 //!
-//! The crate only has the formats: it opens no connections and does not process requests.
+//! This crate contains only the wire formats: it opens no connections and does not handle requests.
 
 #![doc = include_str!("../README.md")]
 

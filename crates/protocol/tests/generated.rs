@@ -1,6 +1,6 @@
-//! The generated code against the schema table: every message in every version.
+//! Tests the generated code against the schema tables, for every message and version.
 //!
-//! What Kafka itself writes is compared in crate `conformance`; the golden bytes here are its work.
+//! The `conformance` crate compares against Kafka's own encoding, and produces the golden bytes used here.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};
@@ -43,7 +43,7 @@ fn every_message_survives_a_round_trip() {
 
 #[test]
 fn kafkas_bytes_are_ours() {
-    // Kafka 4.4 brought these; the golden bytes are from 4.3.1.
+    // These messages were added in Kafka 4.4; the golden bytes are from 4.3.1.
     let absent = [
         "StreamsGroupTopologyDescriptionUpdateRequest",
         "StreamsGroupTopologyDescriptionUpdateResponse",

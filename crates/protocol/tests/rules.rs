@@ -1,4 +1,4 @@
-//! Behaviour of generated code: errors that name a field, null, unknown tags, no copies.
+//! Behaviour of the generated code: field names in errors, null handling, unknown tags and zero-copy.
 
 use bytes::Bytes;
 use ottla_codec::{
@@ -12,7 +12,7 @@ use ottla_protocol::*;
 
 #[test]
 fn a_field_that_the_version_lacks_is_an_error_unless_it_may_be_dropped() {
-    // DeleteTopicsRequest: Topics 6+ has no stand-in before version 6, TopicNames 0-5 may be dropped.
+    // In DeleteTopicsRequest, Topics (6+) is not ignorable, while TopicNames (0-5) is.
     let topics = vec![DeleteTopicState::default()];
     let request =
         DeleteTopicsRequest { topics, topic_names: vec!["t".into()], ..Default::default() };
@@ -45,7 +45,7 @@ fn unknown_tags_are_passed_over_and_limited() {
     let with = |tags: &[u8]| Bytes::from([body, tags].concat());
     let read = |bytes| decode_exact::<HeartbeatResponse>(bytes, 4);
     assert_eq!(read(with(&[2, 9, 1, 0xaa, 77, 2, 1, 2])), Ok(HeartbeatResponse::default()));
-    // Twice the same tag, a tag longer than the frame, and more tags than Kafka takes.
+    // A duplicate tag, a tagged field longer than the frame, and more tags than Kafka accepts.
     assert!(read(with(&[2, 9, 0, 9, 0])).is_err());
     assert!(read(with(&[1, 9, 5, 0])).is_err());
     let error = read(with(&[0x91, 0x4e])).unwrap_err();
@@ -100,11 +100,11 @@ fn headers_follow_the_api() {
     assert_eq!(ApiKey::Fetch.request_header_version(11), 1);
     assert_eq!(ApiKey::Fetch.request_header_version(12), 2);
     assert_eq!(ApiKey::Fetch.response_header_version(12), 1);
-    // KIP-511: the client cannot know yet whether the broker is flexible.
+    // KIP-511: the client cannot know yet whether the broker supports flexible versions.
     assert_eq!(ApiKey::ApiVersions.request_header_version(4), 2);
     assert_eq!(ApiKey::ApiVersions.response_header_version(4), 0);
     assert_eq!(ApiKey::SaslHandshake.request_header_version(1), 1);
-    // The client id keeps its classic length in the flexible header.
+    // The client id keeps its int16 length prefix even in the flexible header.
     let client_id = Some(Str::from_static("me"));
     let header = RequestHeader { client_id, correlation_id: 5, ..Default::default() };
     let bytes = encode_to_bytes(&header, 2).unwrap();

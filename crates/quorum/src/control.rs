@@ -1,9 +1,8 @@
-//! Control batches of the metadata log: reading them, and building the start of an epoch.
+//! Control batches of the metadata log: parsing them, and building the first batch of an epoch.
 //!
-//! Control records name the leader ([`Control::LeaderChange`]), the voters ([`Control::Voters`])
-//! and the way voters are stored ([`Control::KRaftVersion`]). [`ControlState`] is the state after a
-//! sequence of them. Source: Kafka's `LeaderState.appendStartOfEpochControlRecords`, KIP-595,
-//! KIP-853.
+//! Control records identify the leader ([`Control::LeaderChange`]), the voters ([`Control::Voters`]) and how the voters
+//! are stored ([`Control::KRaftVersion`]). [`ControlState`] is the state after a sequence of them. Source: Kafka's
+//! `LeaderState.appendStartOfEpochControlRecords`, KIP-595, KIP-853.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Message, decode_exact, encode_to_bytes};
@@ -29,7 +28,7 @@ pub enum Control {
     },
     /// `kraft.version` is finalized.
     KRaftVersion(KRaftVersion),
-    /// The new set of voters.
+    /// The new voter set.
     Voters(VoterSet),
     /// A snapshot begins.
     SnapshotHeader {
@@ -42,25 +41,25 @@ pub enum Control {
     Other,
 }
 
-/// A control batch that cannot be read.
+/// Why a control batch failed to parse.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// Not a batch, or a damaged one.
+    /// Not a batch, or a corrupt one.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// A record's value does not have the form of its type.
+    /// A record's value does not match the schema of its type.
     #[error(transparent)]
     Value(#[from] DecodeError),
-    /// A record's value is inconsistent.
+    /// A record's value is well-formed but invalid.
     #[error("{0}")]
     Meaning(&'static str),
 }
 
-/// Reads a control batch; a batch of another kind has no control records.
+/// Reads a control batch; returns no records for any other batch.
 ///
 /// # Errors
-/// The batch is damaged, or one of its records is invalid.
+/// The batch is corrupt, or one of its records is invalid.
 pub fn read_control(batch: &Batch) -> Result<Vec<(Offset, Control)>, ControlError> {
     if !batch.header().attributes.is_control() {
         return Ok(Vec::new());
@@ -78,7 +77,9 @@ fn meaning(record: &Record) -> Result<Control, ControlError> {
         ControlType::LeaderChange => {
             let message: LeaderChangeMessage = versioned(value)?;
             let leader = NodeId::from_wire(message.leader_id);
-            Control::LeaderChange { leader: leader.ok_or(ControlError::Meaning("leader id"))? }
+            Control::LeaderChange {
+                leader: leader.ok_or(ControlError::Meaning("invalid leader id"))?,
+            }
         }
         ControlType::KraftVersion => {
             let message: KRaftVersionRecord = versioned(value)?;
@@ -101,8 +102,8 @@ fn meaning(record: &Record) -> Result<Control, ControlError> {
     })
 }
 
-// A control record's value begins with its version. Like Kafka, this reads a newer one as the
-// newest known version, because later fields are tagged.
+// A control record's value starts with its version. Like Kafka, this decodes a newer version as the latest known one,
+// because later fields are tagged.
 fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
     let version = value.first_chunk().map_or(0, |raw| i16::from_be_bytes(*raw));
     decode_exact(value, version.clamp(M::VERSIONS.0, M::VERSIONS.1))
@@ -113,19 +114,18 @@ fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
 pub struct ControlState {
     /// Finalized `kraft.version`.
     pub kraft_version: KRaftVersion,
-    /// Newest voters, if any were recorded.
+    /// The latest voter set, if one was recorded.
     pub voters: Option<VoterSet>,
-    /// Whether those voters are in the log, or in a snapshot of it. The bootstrap checkpoint
-    /// (`0-0`) is never sent to observers, so the first leader must write voters to the log that
-    /// are only there.
+    /// Whether that voter set is in the log, or in a snapshot of it. The bootstrap checkpoint (`0-0`) is never sent to
+    /// observers, so if the voters are only there, the first leader must write them to the log.
     pub in_log: bool,
 }
 
 impl ControlState {
-    /// Applies a batch of the log, and returns its control records.
+    /// Applies a log batch, and returns its control records.
     ///
     /// # Errors
-    /// As [`read_control`].
+    /// Same as [`read_control`].
     pub fn observe(&mut self, batch: &Batch) -> Result<Vec<(Offset, Control)>, ControlError> {
         let controls = read_control(batch)?;
         for (_, control) in &controls {
@@ -150,13 +150,13 @@ pub(crate) struct EpochStart<'a> {
     pub(crate) leader: NodeId,
     pub(crate) voters: &'a VoterSet,
     pub(crate) granting: &'a [NodeId],
-    /// Set if the log lacks the voters, or if the leader's own entry has changed.
+    /// The voters to write; set if the log lacks them, or if the leader's own entry has changed.
     pub(crate) rewritten: Option<(KRaftVersion, &'a VoterSet)>,
 }
 
 impl EpochStart<'_> {
     pub(crate) fn build(&self) -> Bytes {
-        // Kafka 4.3 writes version 0, which has no directory ids, for dynamic quorums as well.
+        // Kafka 4.3 writes version 0, which has no directory ids, even for dynamic quorums.
         let voter = |node: NodeId| leader_change::Voter {
             voter_id: node.to_wire(),
             voter_directory_id: Uuid::ZERO,

@@ -1,4 +1,4 @@
-//! Description of a quorum node and its replicas, for DescribeQuorum and metrics.
+//! Describes a quorum node and its replicas, for DescribeQuorum and metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,46 +10,46 @@ use crate::ids::{RaftId, ReplicaKey};
 use crate::io::Now;
 use crate::quorum::Quorum;
 
-// As in Kafka, an observer that has not fetched for this long is forgotten.
+// As in Kafka, an observer expires if it has not fetched for this long.
 pub(crate) const OBSERVER_SESSION: Duration = Duration::from_secs(300);
 const OBSERVERS_MAX: usize = 100_000;
 
-/// Role of a node, in Kafka's words.
+/// A node's role, using Kafka's state names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is the leader.
+    /// The node is the leader.
     Leader,
-    /// It requests votes.
+    /// The node is requesting votes.
     Candidate,
-    /// It asks whether it would get votes (pre-vote).
+    /// The node is requesting pre-votes.
     Prospective,
     /// A voter that follows a leader.
     Follower,
-    /// It is not a voter.
+    /// The node is not a voter.
     Observer,
-    /// A voter that knows no leader.
+    /// A voter with no known leader.
     Unattached,
 }
 
 /// One replica, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaView {
-    /// Its node and directory.
+    /// The replica's node and directory ids.
     pub key: ReplicaKey,
-    /// End of its log, if it has reported it in this epoch.
+    /// The replica's log end offset, if it has reported one in this epoch.
     pub end: Option<Offset>,
-    /// When it last fetched, or acknowledged entries.
+    /// When the replica last fetched or acknowledged entries.
     pub last_fetch: Option<WallTime>,
-    /// When its log was last complete.
+    /// When the replica was last caught up with the leader.
     pub last_caught_up: Option<WallTime>,
 }
 
-/// The data of DescribeQuorum; only a leader has it.
+/// The data for a DescribeQuorum response; only available on the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumView {
     /// The leader's node id.
     pub leader: NodeId,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// Offset after the last committed record.
     pub high_watermark: Offset,
@@ -59,7 +59,7 @@ pub struct QuorumView {
     pub observers: Vec<ReplicaView>,
 }
 
-/// Numbers for metrics.
+/// Quorum statistics, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stats {
     /// `current-state`.
@@ -78,7 +78,7 @@ pub struct Stats {
     pub log_end_epoch: Option<LeaderEpoch>,
     /// `number-of-voters`.
     pub voters: usize,
-    /// `number-of-observers`; 0 unless this node leads.
+    /// `number-of-observers`; 0 unless this node is the leader.
     pub observers: usize,
     /// Bytes of entries in the write-ahead log.
     pub wal_bytes: usize,
@@ -98,7 +98,7 @@ struct Observer {
 }
 
 impl Quorum {
-    /// Notes that an observer has fetched from `end`. Called by the handler of Fetch requests.
+    /// Records that an observer has fetched from offset `end`. Called by the Fetch request handler.
     pub fn observer_fetched(&mut self, now: Now, key: ReplicaKey, end: Offset) {
         let caught_up = (end >= self.log_end).then_some(now.mono);
         let seen = &mut self.observers.seen;
@@ -127,7 +127,7 @@ impl Quorum {
             }
         };
         let voters = self.voters.keys().map(|key| {
-            let id = self.state.ids.find(key).expect("every voter has a number");
+            let id = self.state.ids.find(key).expect("every voter has a raft id");
             if id == self.own {
                 let now = Some(now.wall);
                 let end = Some(leading.next);
@@ -157,7 +157,7 @@ impl Quorum {
         })
     }
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> Stats {
         let raft = &self.raw.raft;
         let leader = self.leader().map(|key| key.node);

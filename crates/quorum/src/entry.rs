@@ -1,7 +1,7 @@
-//! Entries of the raft log, and the offsets that their batches take.
+//! Raft log entries, and the offsets that their batches occupy.
 //!
-//! Raft counts entries and Kafka counts records, so a [`LogEntry`] has both numbers. An entry is
-//! empty (the first of a new leader), a batch of records, or a batch with a change of the voters.
+//! Raft indexes entries and Kafka indexes records, so a [`LogEntry`] has both positions. An entry is empty (a new
+//! leader's first entry), a batch of records, or a batch with a voter change.
 
 use bytes::Bytes;
 use ottla_record::{Batch, BatchError};
@@ -11,12 +11,12 @@ use raft::eraftpb::{Entry, EntryType};
 
 use crate::ids::RaftId;
 
-/// Effect of an entry.
+/// The effect of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// None; it has no batch and takes no offset.
+    /// No effect; the entry has no batch and occupies no offset.
     Empty,
-    /// It appends its batch.
+    /// Appends the entry's batch.
     Batch,
     /// Appends a KRaftVoters batch and adds this voter.
     AddVoter(RaftId),
@@ -31,13 +31,13 @@ pub struct LogEntry {
     pub index: u64,
     /// Raft's term: the epoch of the leader that proposed the entry.
     pub term: u64,
-    /// Offset of the first record; without records, the end of the log.
+    /// Offset of the first record; the log end offset if there are no records.
     pub base: Offset,
     /// Offset after the last record.
     pub end: Offset,
-    /// Its effect.
+    /// The entry's effect.
     pub kind: EntryKind,
-    /// The batch, in Kafka's format; empty if the entry is.
+    /// The batch, in Kafka's format; empty for an empty entry.
     pub batch: Bytes,
 }
 
@@ -45,27 +45,27 @@ pub struct LogEntry {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntryError {
-    /// The batch is damaged.
-    #[error("entry {index}")]
+    /// The batch is corrupt.
+    #[error("entry {index} has a corrupt batch")]
     Batch {
         /// Raft index.
         index: u64,
-        /// What is wrong.
+        /// The cause.
         #[source]
         source: BatchError,
     },
-    /// The batch does not continue the log.
-    #[error("entry {index} begins at offset {got}, the log ends at {expected}")]
+    /// The batch does not start at the log end offset.
+    #[error("entry {index} starts at offset {got}, but the log end offset is {expected}")]
     Offset {
         /// Raft index.
         index: u64,
-        /// Where the batch begins.
+        /// The batch's base offset.
         got: Offset,
-        /// Where it should.
+        /// The expected base offset.
         expected: Offset,
     },
-    /// The batch was appended in another epoch than the entry.
-    #[error("entry {index} of term {term} holds a batch of another epoch")]
+    /// The batch's leader epoch differs from the entry's term.
+    #[error("entry {index} of term {term} contains a batch from a different epoch")]
     Epoch {
         /// Raft index.
         index: u64,
@@ -81,10 +81,10 @@ pub enum EntryError {
 }
 
 impl LogEntry {
-    /// Checks a batch and gives it the offsets from `base` on.
+    /// Validates a batch and creates an entry whose offsets start at `base`.
     ///
     /// # Errors
-    /// The batch is damaged, or does not follow `base` or the entry's epoch.
+    /// The batch is corrupt, does not start at `base`, or has an epoch other than the entry's term.
     pub(crate) fn place(
         (index, term): (u64, u64),
         base: Offset,
@@ -106,7 +106,7 @@ impl LogEntry {
         Ok(Self { index, term, base, end: header.next_offset(), kind, batch: parsed.into_bytes() })
     }
 
-    /// Gives an entry from raft its offsets.
+    /// Converts a raft entry, whose offsets start at `base`.
     pub(crate) fn from_raft(entry: &Entry, base: Offset) -> Result<Self, EntryError> {
         let (kind, batch) = kind_of(entry).ok_or(EntryError::Kind { index: entry.index })?;
         Self::place((entry.index, entry.term), base, kind, batch)
@@ -117,15 +117,15 @@ impl LogEntry {
         raft_entry((self.index, self.term), self.kind, &self.batch)
     }
 
-    /// The epoch.
+    /// The entry's term as a leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         epoch_of(self.term)
     }
 }
 
-/// Raft's term as Kafka's epoch. Terms from outside are checked before they reach raft.
+/// Converts a raft term to a Kafka epoch. Terms from peers are validated before they reach raft.
 pub(crate) fn epoch_of(term: u64) -> LeaderEpoch {
-    LeaderEpoch(u32::try_from(term).expect("a term is an epoch"))
+    LeaderEpoch(u32::try_from(term).expect("a term fits in an epoch"))
 }
 
 /// Converts an entry to raft's type.
@@ -143,8 +143,8 @@ pub(crate) fn raft_entry((index, term): (u64, u64), kind: EntryKind, batch: &Byt
 const ADD_NODE: i32 = 0;
 const REMOVE_NODE: i32 = 1;
 
-// The fields of raft's `ConfChange` that Ottla uses. Raft parses only bytes written here, and this
-// type parses received ones, so raft's protobuf library never reads bytes from the network.
+// The fields of raft's `ConfChange` that Ottla uses. This type parses received bytes and raft parses only bytes encoded
+// here, so raft's protobuf library never reads bytes from the network.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ConfChange {
     #[prost(int32, tag = "2")]

@@ -1,37 +1,36 @@
-//! Identities of voters, for raft and for Kafka.
+//! Voter identities, in raft and in Kafka.
 //!
-//! Raft identifies a voter by a number; Kafka by a node id and, since KIP-853, the id of the
-//! directory that holds the log. [`IdTable`] maps one to the other. A number is never reused or
-//! changed, because raft records votes by number. Which replicas are voters is in
-//! [`crate::VoterSet`].
+//! Raft identifies a voter by a numeric id; Kafka by a node id and, since KIP-853, the id of the directory that holds
+//! the log. [`IdTable`] maps between the two. A raft id is never reused or changed, because raft records votes by id.
+//! [`crate::VoterSet`] tracks which replicas are voters.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use ottla_types::{DirectoryId, NodeId};
 
-/// Raft's number for one voter's disk; never 0.
+/// The raft id of one voter's disk; never 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftId(u64);
 
 impl RaftId {
-    /// Reads a number; `None` for 0, which means "no node" in raft.
+    /// Converts a raw id; `None` for 0, which means "no node" in raft.
     pub fn from_wire(raw: u64) -> Option<Self> {
         (raw != 0).then_some(Self(raw))
     }
 
-    /// The number.
+    /// The raw id.
     pub fn to_wire(self) -> u64 {
         self.0
     }
 
-    // Number of an initial voter; every node can derive it from the node id.
+    // The raft id of an initial voter; every node can derive it from the node id.
     fn initial(node: NodeId) -> Self {
         Self(u64::from(node.0) + 1)
     }
 
-    // Number of a voter that joins later. The top bit separates these from the initial ones, and a
-    // replaced disk gets another number because its directory id is in the hash (FNV-1a, 64 bits).
+    // The raft id of a voter that joins later. The top bit distinguishes it from initial ids, and a replaced disk gets
+    // a new id because the hash (64-bit FNV-1a) covers the directory id.
     fn joined(node: NodeId, directory: DirectoryId) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         for byte in node.0.to_be_bytes().into_iter().chain(directory.0.bytes()) {
@@ -55,8 +54,8 @@ impl fmt::Debug for RaftId {
 
 /// A node and the directory that holds its log (Kafka's `ReplicaKey`).
 ///
-/// In static quorums (kraft.version 0) directory ids are unknown, so a wiped disk cannot be told
-/// from the old one; only dynamic quorums can refuse it.
+/// In static quorums (kraft.version 0) directory ids are unknown, so a wiped disk is indistinguishable from the old
+/// one; only dynamic quorums can reject it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     /// `node.id`.
@@ -71,12 +70,12 @@ impl ReplicaKey {
         Self { node, directory: None }
     }
 
-    /// A replica in a directory.
+    /// A replica with a known directory.
     pub fn new(node: NodeId, directory: DirectoryId) -> Self {
         Self { node, directory: Some(directory) }
     }
 
-    /// Whether both may be the same replica: a directory that is not known matches any.
+    /// Whether both keys may identify the same replica; an unknown directory matches any.
     pub fn matches(self, other: Self) -> bool {
         let directories = self.directory.zip(other.directory);
         self.node == other.node && directories.is_none_or(|(a, b)| a == b)
@@ -98,10 +97,10 @@ impl fmt::Debug for ReplicaKey {
     }
 }
 
-/// Raft's numbers of all replicas that were ever voters, as far as this node knows.
+/// The raft ids of all replicas that this node has ever known as voters.
 ///
-/// The first voters get `node id + 1`; a voter that joins later gets a hash of its node id and
-/// directory id. A quorum that becomes dynamic keeps its numbers ([`IdTable::learn`]).
+/// Initial voters get `node id + 1`; a voter that joins later gets a hash of its node id and directory id. A quorum
+/// that becomes dynamic keeps its raft ids ([`IdTable::learn`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdTable {
     keys: BTreeMap<RaftId, ReplicaKey>,
@@ -119,7 +118,7 @@ impl IdTable {
         Self { keys: pairs.into_iter().collect() }
     }
 
-    /// Every pair, by number.
+    /// All entries, sorted by raft id.
     pub fn pairs(&self) -> impl Iterator<Item = (RaftId, ReplicaKey)> + '_ {
         self.keys.iter().map(|(id, key)| (*id, *key))
     }
@@ -129,49 +128,50 @@ impl IdTable {
         self.keys.is_empty()
     }
 
-    /// The replica with this number.
+    /// The replica with this raft id.
     pub fn key(&self, id: RaftId) -> Option<ReplicaKey> {
         self.keys.get(&id).copied()
     }
 
-    /// The number of a replica: of exactly this key if there is one, else of one that may be the
-    /// same.
+    /// A replica's raft id. An exact key match is preferred to a key that may be the same replica.
     pub fn find(&self, key: ReplicaKey) -> Option<RaftId> {
         let exact = self.keys.iter().find(|(_, known)| **known == key);
         let found = exact.or_else(|| self.keys.iter().find(|(_, known)| known.matches(key)));
         found.map(|(id, _)| *id)
     }
 
-    /// The number that a replica has, or would get if it joined now.
+    /// The raft id that a replica has, or would get if it joined now.
     ///
-    /// `None` for an unknown replica without a directory id: it could be the same node with another
-    /// disk.
+    /// `None` for an unknown replica without a directory id: it could be the same node with a different disk.
     pub fn number_for(&self, key: ReplicaKey) -> Option<RaftId> {
         self.find(key).or_else(|| key.directory.map(|dir| RaftId::joined(key.node, dir)))
     }
 
-    /// The number of an initial voter.
+    /// The raft id of an initial voter.
     pub(crate) fn initial_number(node: NodeId) -> RaftId {
         RaftId::initial(node)
     }
 
-    /// Removes replicas with unknown directories, once the voters of a dynamic quorum are in the
-    /// table. They are from the time when the quorum was static, and each would match any disk of
-    /// its node. Returns whether the table changed.
+    /// Removes replicas with unknown directories; call it once the voters of a dynamic quorum are in the table. Such
+    /// entries date from the static quorum, and each would match any disk of its node. Returns whether the table
+    /// changed.
     pub fn forget_unknown(&mut self) -> bool {
         let before = self.keys.len();
         self.keys.retain(|_, key| key.directory.is_some());
         self.keys.len() < before
     }
 
-    /// Stores the replica with this number; returns whether the table changed.
+    /// Maps this raft id to the replica; returns whether the table changed.
     ///
     /// # Panics
-    /// If the number already belongs to a replica that cannot be this one.
+    /// Panics if the id already belongs to a different replica.
     pub fn learn(&mut self, id: RaftId, key: ReplicaKey) -> bool {
         match self.keys.get_mut(&id) {
             Some(known) => {
-                assert!(known.matches(key), "{id:?} is {known}, not {key}: numbers are not reused");
+                assert!(
+                    known.matches(key),
+                    "raft id {id:?} belongs to {known}, not {key}; raft ids must not be reused"
+                );
                 if known.directory.is_some() || key.directory.is_none() {
                     return false;
                 }
@@ -204,11 +204,11 @@ mod tests {
         assert!(table.learn(id, ReplicaKey::new(NodeId(0), directory(9))));
         assert!(!table.learn(id, ReplicaKey::new(NodeId(0), directory(9))));
         assert_eq!(table.find(ReplicaKey::new(NodeId(0), directory(9))), Some(id));
-        // Another disk of node 0 is a different replica now.
+        // Node 0 with a different disk is now a different replica.
         let other = ReplicaKey::new(NodeId(0), directory(10));
         assert_eq!(table.find(other), None);
         assert!(table.number_for(other).unwrap().to_wire() >= 1 << 63);
-        // Node 1 was lost before; its new disk is a different replica as well.
+        // Node 1 was lost before the upgrade; its new disk is a different replica too.
         let new = ReplicaKey::new(NodeId(1), directory(11));
         assert_eq!(table.number_for(new).unwrap().to_wire(), 2);
         assert!(table.forget_unknown() && !table.forget_unknown());

@@ -13,7 +13,7 @@ use crate::logger::RaftLogger;
 use crate::snapshot::SnapshotId;
 use crate::voters::{Endpoint, KRaftVersion, Voter, VoterSet};
 
-/// Seed of the random numbers; the same seed gives the same behaviour.
+/// Random seed; the same seed gives the same behaviour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seed(pub u64);
 
@@ -23,14 +23,14 @@ impl From<u64> for Seed {
     }
 }
 
-/// Settings of a quorum node.
+/// Configuration of a quorum node.
 #[derive(Clone)]
 pub struct QuorumConfig {
-    /// `cluster.id`; messages of other clusters are refused.
+    /// `cluster.id`; messages from other clusters are rejected.
     pub cluster_id: String,
     /// This node and the directory of its metadata log.
     pub own: ReplicaKey,
-    /// This node's controller listeners, as they go into KRaftVoters.
+    /// This node's controller listeners, as written to KRaftVoters records.
     pub endpoints: Vec<Endpoint>,
     /// `controller.quorum.voters`; empty for a dynamic quorum.
     pub static_voters: VoterSet,
@@ -39,15 +39,15 @@ pub struct QuorumConfig {
     pub fetch_timeout: Duration,
     /// `controller.quorum.election.timeout.ms`: how long a candidate waits for votes.
     pub election_timeout: Duration,
-    /// `controller.quorum.election.backoff.max.ms`: upper bound of the random part of both.
+    /// `controller.quorum.election.backoff.max.ms`: upper bound of the jitter added to both timeouts.
     pub election_backoff_max: Duration,
-    /// Seed of that random part.
+    /// Seed for that jitter.
     pub seed: Seed,
     /// Size of the write-ahead log above which it is trimmed, in bytes.
     pub trim_from: usize,
-    /// Bytes of entries that are kept for slow peers; a peer that needs older ones gets a snapshot.
+    /// Bytes of entries to retain for slow peers; a peer that needs older entries gets a snapshot.
     pub keep_for_peers: usize,
-    /// Most bytes of uncommitted proposals.
+    /// Maximum total size of uncommitted proposals, in bytes.
     pub uncommitted_max: usize,
     /// Receives raft's log lines, if set.
     pub logger: Option<Arc<dyn RaftLogger>>,
@@ -81,30 +81,30 @@ impl QuorumConfig {
 /// An event that the caller reports.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A message of a peer, as received. If it is refused, the error should be logged.
+    /// A raw message from a peer. If it is rejected, the error should be logged.
     Message(Bytes),
-    /// All writes of [`Persist`] with this number are on disk.
+    /// All writes of the [`Persist`] with this number are durable.
     Persisted(PersistNumber),
     /// The metadata log is synced up to this offset ([`Output::SyncLog`]).
     LogSynced(Offset),
     /// A complete snapshot was written on this node.
     SnapshotWritten(SnapshotId),
-    /// The snapshot of [`Output::FetchSnapshot`] is complete, checked, synced and renamed to its
-    /// final name.
+    /// The snapshot requested by [`Output::FetchSnapshot`] is complete, validated, synced and renamed to its final
+    /// name.
     SnapshotFetched {
         /// The snapshot.
         id: SnapshotId,
         /// Its control records ([`crate::Snapshot::control`]).
         control: ControlState,
     },
-    /// The snapshot could not be fetched; the leader will offer one again.
+    /// Fetching the snapshot failed; the leader will offer one again.
     SnapshotFailed(SnapshotId),
 }
 
-/// Something that the caller must do, in the order given.
+/// An action that the caller must perform, in the order returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Write files, then answer with [`Input::Persisted`].
+    /// Write files, then confirm with [`Input::Persisted`].
     Persist(Persist),
     /// Append a committed batch to the metadata log. It need not be synced.
     Append(Committed),
@@ -119,17 +119,17 @@ pub enum Output {
     LeaderChanged {
         /// Current epoch.
         epoch: LeaderEpoch,
-        /// Its leader, if it is known.
+        /// The epoch's leader, if known.
         leader: Option<NodeId>,
     },
-    /// This node leads and may propose: the start of its epoch is committed and appended.
+    /// This node is the leader and may propose: the first batch of its epoch is committed and appended.
     BecameLeader {
-        /// Its epoch.
+        /// The leader epoch.
         epoch: LeaderEpoch,
     },
     /// This node is no longer the leader; uncommitted proposals may still be committed, or be lost.
     LostLeadership {
-        /// The epoch that it led.
+        /// The epoch in which this node was the leader.
         epoch: LeaderEpoch,
     },
     /// The committed voters or `kraft.version` changed.
@@ -139,24 +139,22 @@ pub enum Output {
         /// The new `kraft.version`.
         kraft_version: KRaftVersion,
     },
-    /// The requested change of voters is in this leader's log, but not committed yet.
+    /// The requested voter change is in this leader's log, but not committed yet.
     VoterChangeAppended,
-    /// The requested change of voters is committed, or has failed.
+    /// The requested voter change is committed, or has failed.
     VoterChangeDone(Result<(), VoterChangeError>),
-    /// Sync the metadata log up to this offset, then answer with [`Input::LogSynced`].
+    /// Sync the metadata log up to this offset, then confirm with [`Input::LogSynced`].
     SyncLog(Offset),
-    /// A peer needs a snapshot: write one of the applied state, then answer with
-    /// [`Input::SnapshotWritten`].
+    /// A peer needs a snapshot: write a snapshot of the applied state, then confirm with [`Input::SnapshotWritten`].
     SnapshotNeeded,
-    /// Fetch a snapshot by FetchSnapshot, then answer with [`Input::SnapshotFetched`].
+    /// Download a snapshot with FetchSnapshot, then confirm with [`Input::SnapshotFetched`].
     FetchSnapshot {
         /// The leader that offered it.
         from: ReplicaKey,
         /// The snapshot.
         id: SnapshotId,
     },
-    /// Delete the content of the metadata log and continue it, empty, at the snapshot's end; load
-    /// the image from the snapshot.
+    /// Fully truncate the metadata log, restart it at the snapshot's end offset, and load the image from the snapshot.
     InstallSnapshot(SnapshotId),
 }
 
@@ -182,7 +180,7 @@ pub struct Persist {
 /// One durable write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileWrite {
-    /// Replace `ottla-quorum.state` (temporary name, sync, rename, sync of the directory).
+    /// Atomically replace `ottla-quorum.state` (write a temporary file, sync, rename, sync the directory).
     State(Bytes),
     /// Replace `__cluster_metadata-0/quorum-state` in the same way.
     QuorumState(Bytes),
@@ -192,80 +190,80 @@ pub enum FileWrite {
     Wal(Bytes),
 }
 
-/// A committed batch on its way to the metadata log.
+/// A committed batch to append to the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Offset of its first record, which must equal the end of the metadata log.
+    /// Offset of the first record, which must equal the metadata log's end offset.
     pub base: Offset,
-    /// Offset after its last record.
+    /// Offset after the last record.
     pub end: Offset,
-    /// Epoch of the leader that proposed it; it is in the batch as well.
+    /// Epoch of the leader that proposed the batch; also stored in the batch header.
     pub epoch: LeaderEpoch,
-    /// Whether its records are control records.
+    /// Whether this is a control batch.
     pub control: bool,
     /// The batch, in Kafka's format.
     pub batch: Bytes,
 }
 
-/// Why a batch was not proposed; its offsets can be used again.
+/// Why a batch was not proposed; its offsets can be reused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// This node is not the leader of that epoch, or the start of the epoch is not committed yet.
+    /// This node is not the leader of that epoch, or the epoch's first batch is not committed yet.
     #[error("not the leader of epoch {epoch}")]
     NotLeader {
         /// The epoch of the proposal.
         epoch: LeaderEpoch,
     },
-    /// The batch was built for other offsets.
-    #[error("the next offset is {expected}, the batch was built for {got}")]
+    /// The batch has the wrong base offset.
+    #[error("the batch has base offset {got}, but the next offset is {expected}")]
     Offset {
         /// The next offset of the log.
         expected: Offset,
-        /// The offset in the batch.
+        /// The batch's base offset.
         got: Offset,
     },
     /// The batch is not allowed in the metadata log.
-    #[error("not a batch for the metadata log: {0}")]
+    #[error("invalid batch for the metadata log: {0}")]
     Batch(String),
     /// Too many bytes of proposals are uncommitted.
-    #[error("too many proposals wait")]
+    #[error("too many uncommitted proposals")]
     Full,
 }
 
 impl ProposeError {
-    /// Whose fault it is.
+    /// The party responsible for the error.
     pub fn blame(&self) -> Blame {
         match self {
-            // The proposer builds the batch again, for the next offset or another leader.
+            // The proposer rebuilds the batch, for the next offset or for another leader.
             Self::NotLeader { .. } | Self::Offset { .. } | Self::Full => Blame::Client,
             Self::Batch(_) => Blame::Bug,
         }
     }
 }
 
-/// Why the voters were not changed.
+/// Why a voter change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoterChangeError {
     /// This node is not the leader.
     #[error("not the leader")]
     NotLeader,
     /// The voters are static (kraft.version 0).
-    #[error("voters are static at kraft.version 0")]
+    #[error("the voter set is static at kraft.version 0")]
     Static,
     /// Another change is in progress; only one is allowed at a time.
-    #[error("another change of voters is on its way")]
+    #[error("a voter change is in progress")]
     Busy,
-    /// A voter has this node id already.
-    #[error("voter {0} exists")]
+    /// A voter with this node id already exists.
+    #[error("voter {0} already exists")]
     Duplicate(NodeId),
     /// The replica is not a voter.
     #[error("voter {0} does not exist")]
     NotFound(ReplicaKey),
     /// The last voter cannot be removed.
-    #[error("the last voter stays")]
+    #[error("cannot remove the last voter")]
     LastVoter,
-    /// It does not support the finalized `kraft.version`.
+    /// The voter does not support the finalized `kraft.version`.
     #[error("voter {0} does not support the finalized kraft.version")]
     Unsupported(NodeId),
     /// The new voter did not catch up in time.
@@ -273,7 +271,7 @@ pub enum VoterChangeError {
     Timeout(NodeId),
 }
 
-/// A requested change of the voters.
+/// A requested voter change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChange {
     /// Add a voter, once it has caught up.
@@ -282,6 +280,6 @@ pub enum VoterChange {
     Remove(ReplicaKey),
     /// Change the endpoints or supported versions of a voter.
     Update(Voter),
-    /// Change from static voters to these, which must be the same nodes, at kraft.version 1.
+    /// Upgrade from static voters to these voters at kraft.version 1; the nodes must be the same.
     Upgrade(VoterSet),
 }

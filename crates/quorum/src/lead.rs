@@ -1,9 +1,7 @@
-//! The leader's part: starting its epoch, proposing batches, changing voters, and tracking its
-//! peers.
+//! The leader role: starting an epoch, proposing batches, changing voters and tracking peers.
 //!
-//! Only the leader may propose, because batches contain their base offset and broker epochs. If
-//! raft drops a proposal, its offsets are used again. Only one change of voters is in progress at a
-//! time.
+//! Only the leader may propose, because batches contain their base offset and broker epochs. If raft drops a proposal,
+//! its offsets are reused. Only one voter change is in progress at a time.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +21,10 @@ use crate::peer::{PeerError, PeerGreeting};
 use crate::quorum::Quorum;
 use crate::voters::{KRaftVersion, Voter, VoterSet};
 
-// How long a new voter may take to catch up, in ticks (20 make up the fetch timeout). Shorter than
-// the time that a client waits for the response.
+// How long a new voter may take to catch up, in ticks (the fetch timeout is 20). Shorter than a client's request
+// timeout.
 const CATCH_UP_TICKS: u32 = 250;
-// Most controllers that follow a leader without being voters.
+// Maximum number of non-voting controllers (raft learners) that follow a leader.
 const GUESTS_MAX: usize = 64;
 
 /// A leader's state.
@@ -42,11 +40,11 @@ pub(crate) struct Leading {
 
 /// | from | event | to |
 /// |---|---|---|
-/// | `Starting` | the start of the epoch is applied | `Serving` |
+/// | `Starting` | the epoch's first batch is applied | `Serving` |
 /// | any | raft steps down, or this node's removal is applied | (no longer leading) |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The start of the epoch is proposed; no other proposal is accepted.
+    /// The epoch's first batch is proposed; no other proposal is accepted.
     Starting,
     /// Proposals are accepted.
     Serving,
@@ -54,14 +52,14 @@ enum Stage {
 
 /// | from | event | to |
 /// |---|---|---|
-/// | (none) | asked to add | `CatchingUp` |
-/// | (none) | asked for anything else | `Committing` |
-/// | `CatchingUp` | the joiner has what the log had | `Committing` |
-/// | `CatchingUp` | too many ticks | (none), failed |
+/// | (none) | request to add a voter | `CatchingUp` |
+/// | (none) | any other request | `Committing` |
+/// | `CatchingUp` | the new voter reaches the target index | `Committing` |
+/// | `CatchingUp` | timeout | (none), failed |
 /// | `Committing` | its batch is applied | (none), done |
 #[derive(Debug)]
 enum Change {
-    /// The new voter follows as a learner that only this leader knows, so that needs no entry.
+    /// The new voter replicates as a learner that only this leader knows about, so no log entry is needed.
     CatchingUp { voter: Voter, id: RaftId, target: u64, ticks_left: u32 },
     /// The batch with the new voters is proposed; `end` is the offset after it.
     Committing { end: Offset },
@@ -104,7 +102,7 @@ impl Quorum {
         let parsed = parsed.map_err(|error| ProposeError::Batch(error.to_string()))?;
         let header = *parsed.header();
         if header.attributes.is_control() || header.record_count == 0 {
-            return Err(ProposeError::Batch("it has control records, or none".to_owned()));
+            return Err(ProposeError::Batch("it is a control batch or has no records".to_owned()));
         }
         if header.record_count != header.last_offset_delta + 1 {
             return Err(ProposeError::Batch("its offsets have gaps".to_owned()));
@@ -122,7 +120,7 @@ impl Quorum {
         let epoch = self.epoch();
         let batch = with_epoch(batch, epoch);
         let proposed = match kind {
-            EntryKind::Empty => unreachable!("only raft makes empty entries"),
+            EntryKind::Empty => unreachable!("only raft creates empty entries"),
             EntryKind::Batch => self.raw.propose(Vec::new(), batch),
             EntryKind::AddVoter(id) => {
                 self.raw.propose_conf_change(batch, single(ConfChangeType::AddNode, id))
@@ -131,7 +129,7 @@ impl Quorum {
                 self.raw.propose_conf_change(batch, single(ConfChangeType::RemoveNode, id))
             }
         };
-        // The offsets are used only if raft has accepted the batch.
+        // The offsets are consumed only if raft accepted the batch.
         proposed.map_err(|_| ())?;
         let leading = self.leading.as_mut().expect("only a leader proposes");
         leading.next = end;
@@ -140,8 +138,8 @@ impl Quorum {
 
     pub(crate) fn start_leading(&mut self) {
         let epoch = self.epoch();
-        // A node becomes leader only when its whole log is on disk, and the entry that raft adds by
-        // itself is empty, so this is the end of the log.
+        // A node becomes leader only when its entire log is on disk, and the entry that raft appends on election is
+        // empty, so this is the log end offset.
         let at = self.raw.store().end();
         let stage = Stage::Starting;
         self.leading =
@@ -166,11 +164,11 @@ impl Quorum {
         };
         let batch = start.build();
         let end = at.plus(if rewritten.is_some() { 3 } else { 1 });
-        self.propose_batch(EntryKind::Batch, &batch, end).expect("nothing else is proposed yet");
+        self.propose_batch(EntryKind::Batch, &batch, end).expect("no other proposal is pending");
     }
 
-    // The start of an epoch includes the voters if they are only in the bootstrap checkpoint, which
-    // observers do not read, or if this node's endpoints have changed.
+    // An epoch's first batch includes the voters if they are only in the bootstrap checkpoint, which observers do not
+    // read, or if this node's endpoints have changed.
     fn rewritten_voters(&self, own: Voter) -> Option<VoterSet> {
         if self.control.kraft_version == KRaftVersion::Static {
             return None;
@@ -184,7 +182,7 @@ impl Quorum {
     }
 
     pub(crate) fn stop_leading(&mut self) {
-        let leading = self.leading.take().expect("it was leading");
+        let leading = self.leading.take().expect("this node was the leader");
         if leading.stage == Stage::Serving {
             self.outputs.push_back(Output::LostLeadership { epoch: leading.epoch });
         }
@@ -210,8 +208,7 @@ impl Quorum {
             self.done(Ok(()));
         }
         if !self.voters.is_voter(self.config.own) {
-            // Raft would remain the leader of a quorum that this node was removed from; Kafka does
-            // not.
+            // Raft would let this node keep leading a quorum that it was removed from; Kafka does not.
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
             self.stop_leading();
@@ -226,11 +223,11 @@ impl Quorum {
         }
     }
 
-    /// Handles the greeting of a controller that has no leader. If this node is the leader, it
-    /// starts to send its log there, and returns the controller's identity and endpoints.
+    /// Handles the hello message from a controller that has no leader. If this node is the leader, it starts
+    /// replicating its log to that controller, and returns the controller's identity and endpoints.
     ///
     /// # Errors
-    /// The greeting was refused; nothing changed.
+    /// The hello message was rejected; nothing changed.
     pub fn greeted(
         &mut self,
         now: crate::Now,
@@ -245,7 +242,7 @@ impl Quorum {
         if self.leading.is_none() || guest.key.node == self.config.own.node {
             return Ok(None);
         }
-        // A node has only one disk at a time, and this is the current one.
+        // A node has only one disk at a time, so drop the learner for its previous disk.
         let old = self.guest(guest.key.node);
         if let Some((old, _)) = old.filter(|(_, key)| *key != guest.key) {
             self.conf_change(ConfChangeType::RemoveNode, old.to_wire());
@@ -255,7 +252,7 @@ impl Quorum {
         Ok(Some(guest))
     }
 
-    // Number and key of a controller that follows this leader without being a voter.
+    // The raft id and key of a node that follows this leader as a learner.
     fn guest(&self, node: NodeId) -> Option<(RaftId, ReplicaKey)> {
         let guests = self.raw.raft.prs().conf().to_conf_state();
         let guests = guests.get_learners().iter().copied().filter_map(RaftId::from_wire);
@@ -263,8 +260,8 @@ impl Quorum {
         guests.find(|(_, key)| key.node == node)
     }
 
-    // Sends the log to a controller that is not a voter. In raft it is a learner that only this
-    // leader knows, so the controller must greet the next leader again.
+    // Starts replicating to a non-voting controller. In raft it is a learner that only this leader knows about, so the
+    // controller must send a new hello message to the next leader.
     fn follow(&mut self, key: ReplicaKey) {
         let guests = self.raw.raft.prs().conf().to_conf_state().get_learners().len();
         if self.voters.is_voter(key) || guests >= GUESTS_MAX {
@@ -278,10 +275,10 @@ impl Quorum {
         self.conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
     }
 
-    /// Requests a change of voters; if it is accepted, [`Output::VoterChangeDone`] follows.
+    /// Requests a voter change; if it is accepted, [`Output::VoterChangeDone`] follows.
     ///
     /// # Errors
-    /// The change was not accepted.
+    /// The change was rejected.
     pub fn change_voters(
         &mut self,
         now: crate::Now,
@@ -364,7 +361,7 @@ impl Quorum {
         leading.change = Some(Change::Committing { end });
         let proposed = self.propose_batch(kind, &batch.build(), end);
         if proposed.is_err() {
-            self.leading.as_mut().expect("still leading").change = None;
+            self.leading.as_mut().expect("this node is still the leader").change = None;
             return Err(VoterChangeError::Busy);
         }
         self.outputs.push_back(Output::VoterChangeAppended);
@@ -375,7 +372,7 @@ impl Quorum {
         self.outputs.push_back(Output::VoterChangeDone(result));
     }
 
-    /// Notes an acknowledgement of a peer, and makes a new voter a voter once it has caught up.
+    /// Handles a peer's acknowledgement, and promotes a joining learner to voter once it has caught up.
     pub(crate) fn peer_answered(&mut self, id: RaftId) {
         let matched = self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched);
         let last = self.raw.raft.raft_log.last_index();
@@ -418,8 +415,7 @@ impl Quorum {
         }
     }
 
-    // Stops sending to controllers without a vote that no longer answer: they would keep the
-    // write-ahead log from being trimmed.
+    // Removes learners that have stopped responding, because they would prevent the write-ahead log from being trimmed.
     fn forget_guests(&mut self) {
         let Some(leading) = &self.leading else { return };
         let joiner = match &leading.change {
@@ -439,8 +435,8 @@ impl Quorum {
         }
     }
 
-    /// Hands leadership to the active voter with the longest log, for example before a shutdown;
-    /// returns whether there is one.
+    /// Transfers leadership to the active voter with the longest log, for example before a shutdown; returns whether
+    /// there is such a voter.
     pub fn resign(&mut self, now: crate::Now) -> bool {
         self.now = now;
         let Some(leading) = &self.leading else { return false };
@@ -462,7 +458,7 @@ impl Quorum {
         self.leading.is_some()
     }
 
-    /// Index of the last entry that all peers have; `None` without peers.
+    /// Index of the last entry that all peers have; `None` if there are no peers.
     pub(crate) fn slowest_peer(&self) -> Option<u64> {
         self.leading.as_ref()?;
         let peers = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.own.to_wire());

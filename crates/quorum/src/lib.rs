@@ -1,38 +1,37 @@
 //! The metadata quorum: elects the leader and commits metadata records.
 //!
-//! [`Quorum`] wraps crate `raft` as a pure state machine. It reads no clock, opens no socket,
-//! writes no file and draws no random number; the caller passes in the time and every event, and
-//! carries out what [`Quorum::poll_output`] returns. Committed batches come out in Kafka's format,
-//! at offsets, with raft's term as leader epoch.
+//! [`Quorum`] wraps the `raft` crate as a pure state machine. It reads no clock, opens no socket, writes no file and
+//! uses no system randomness; the caller passes in the time and every event, and executes the outputs of
+//! [`Quorum::poll_output`]. Committed batches are returned in Kafka's format, with offsets, and with the raft term as
+//! the leader epoch.
 //!
-//! # Contract with the embedding shell
+//! # Contract with the caller
 //!
-//! **Calls.** [`Quorum::open`] with what is on disk; then, in any order, [`Quorum::handle`],
-//! [`Quorum::handle_timeout`] (at or after [`Quorum::poll_timeout`]), [`Quorum::propose`],
-//! [`Quorum::change_voters`]. After each, or after several, [`Quorum::poll_output`] until it
-//! returns `None`. Proposals that are made before outputs are polled share one write and one sync.
+//! **Calls.** First call [`Quorum::open`] with the on-disk state; then, in any order, [`Quorum::handle`],
+//! [`Quorum::handle_timeout`] (at or after [`Quorum::poll_timeout`]), [`Quorum::propose`] and
+//! [`Quorum::change_voters`]. After one or more of these, call [`Quorum::poll_output`] until it returns `None`.
+//! Proposals made before the outputs are polled share one write and one sync.
 //!
-//! **Order.** Outputs are carried out in the order they are returned. Another thread may do an
-//! [`Output::Persist`] while later outputs are carried out, but an [`Output::Append`] or
-//! [`Output::InstallSnapshot`] must wait for the writes before it. There is never more than one
-//! [`Output::Persist`] in progress.
+//! **Order.** Execute outputs in the order they are returned. Another thread may execute an [`Output::Persist`] while
+//! later outputs proceed, but an [`Output::Append`] or [`Output::InstallSnapshot`] must wait for the preceding writes.
+//! At most one [`Output::Persist`] is in progress at a time.
 //!
-//! **Durability.** [`Input::Persisted`] confirms that every write of that number is on disk, with
-//! the directory synced after a rename. A failed write leaves the file in an unknown state, so the
-//! node must stop: there is no input for that. The metadata log needs no sync except for
-//! [`Output::SyncLog`], because the write-ahead log still has what a crash may take from it.
+//! **Durability.** [`Input::Persisted`] confirms that every write with that number is on disk, with the directory
+//! synced after a rename. A failed write leaves the file in an unknown state, so the node must stop; there is no input
+//! to report it. The metadata log needs no sync except for [`Output::SyncLog`], because the write-ahead log still has
+//! any batches that a crash may lose.
 //!
-//! **Time.** [`Now`] has both clocks. The monotonic one must not go back; a late call counts as one
-//! tick, not as several.
+//! **Time.** [`Now`] carries both clocks. The monotonic clock must not go backwards; a late call counts as one tick,
+//! not several.
 //!
-//! **Trust.** Messages of peers must come from authenticated controllers. A message that
-//! contradicts this node's log is refused with an error for the log file, and changes nothing.
+//! **Trust.** Peer messages must come from authenticated controllers. A message that contradicts this node's log is
+//! rejected with an error that the caller should log, and changes nothing.
 //!
-//! **Panics.** Broken invariants panic, and the process should end: memory and disk may differ, and
-//! a restart loads the state from disk.
+//! **Panics.** A broken invariant panics, and the process should then exit: memory and disk may differ, and a restart
+//! reloads the state from disk.
 //!
-//! This crate does not interpret metadata records or requests and opens no listener; the caller
-//! writes the records of snapshots.
+//! This crate does not interpret metadata records or requests and opens no listener; the caller writes the records of
+//! snapshots.
 
 #![doc = include_str!("../README.md")]
 
@@ -69,7 +68,7 @@ pub use logger::{LogLevel, RaftLogger};
 pub use observer::{
     FetchAnswer, FetchOutcome, FetchPlace, FetchTarget, LogPlace, Next, Observer, ObserverError,
 };
-#[expect(deprecated, reason = "programs that use the former names compile as before")]
+#[expect(deprecated, reason = "the former names are kept for backward compatibility")]
 pub use observer::{News, Whom};
 pub use open::{Disk, LogEnds, OpenError, choose_snapshots};
 pub use peer::{

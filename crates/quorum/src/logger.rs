@@ -1,7 +1,7 @@
-//! Forwards raft's own log lines.
+//! Forwards the `raft` crate's log lines.
 //!
-//! Crate raft logs through slog. A caller that wants the lines implements [`RaftLogger`]; without
-//! one they are dropped. There is no global logger.
+//! The `raft` crate logs through slog. A caller that wants the lines implements [`RaftLogger`]; otherwise they are
+//! dropped. There is no global logger.
 
 use std::fmt::{self, Write as _};
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -14,7 +14,7 @@ use slog::{Drain, KV, Logger, OwnedKVList, Record, Serializer, o};
 pub enum LogLevel {
     /// Every message.
     Debug,
-    /// Elections and changes of state.
+    /// Elections and state transitions.
     Info,
     /// Something unexpected that raft can handle.
     Warn,
@@ -24,14 +24,14 @@ pub enum LogLevel {
 
 /// Receives raft's log lines.
 pub trait RaftLogger: Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Whether lines of this level are wanted; others are not formatted.
+    /// Whether this level is enabled; lines of disabled levels are not formatted.
     fn wants(&self, level: LogLevel) -> bool;
 
     /// Receives one line.
     fn log(&self, level: LogLevel, line: &str);
 }
 
-/// The logger that raft gets.
+/// Creates the slog logger to pass to raft.
 pub(crate) fn logger(target: Option<Arc<dyn RaftLogger>>) -> Logger {
     match target {
         Some(target) => Logger::root(Forward(target), o!()),

@@ -1,10 +1,8 @@
-//! A node that follows the metadata log without being a voter: its next request, and how it handles
-//! a response.
+//! An observer, which replicates the metadata log without being a voter: builds its next request and handles responses.
 //!
-//! Observers use Kafka's own requests, so an Ottla broker can follow controllers of both
-//! implementations. Java controllers also send uncommitted batches. These are kept in memory until
-//! the high watermark has passed them, so the log on disk holds only committed batches. Sending the
-//! requests and finding the addresses is the caller's task.
+//! Observers use Kafka's own requests, so an Ottla broker can follow both Ottla and Java controllers. Java controllers
+//! also send uncommitted batches. These stay in memory until the high watermark passes them, so the log on disk holds
+//! only committed batches. The caller resolves addresses and sends the requests.
 
 use std::collections::VecDeque;
 
@@ -16,7 +14,7 @@ use crate::describe::{Role, Stats};
 use crate::io::Committed;
 use crate::snapshot::SnapshotId;
 
-/// The end of a log.
+/// A log end offset and its epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPlace {
     /// Offset after the last record.
@@ -30,7 +28,7 @@ pub struct LogPlace {
 pub enum FetchTarget {
     /// The leader.
     Leader(NodeId),
-    /// Any controller, to find the leader. The number selects one from the list, modulo its length.
+    /// Any controller, to discover the leader. The number is an index into the controller list, modulo its length.
     Anybody(usize),
 }
 
@@ -38,14 +36,14 @@ pub enum FetchTarget {
 #[deprecated(note = "renamed to `FetchTarget`")]
 pub type Whom = FetchTarget;
 
-/// Position and state that a Fetch of the metadata log sends.
+/// The position and state to send in a Fetch request for the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchPlace {
-    /// Newest epoch that this node knows.
+    /// The latest epoch known to this node.
     pub epoch: LeaderEpoch,
     /// End of this node's log.
     pub at: LogPlace,
-    /// High watermark that this node knows (KIP-1166).
+    /// The high watermark known to this node (KIP-1166).
     pub high_watermark: Option<Offset>,
 }
 
@@ -71,7 +69,7 @@ pub enum FetchOutcome {
     Records(Bytes),
     /// The requested records were deleted; read this snapshot instead.
     Snapshot(SnapshotId),
-    /// This node's log differs from the leader's, which has this epoch only up to this offset.
+    /// This node's log diverges from the leader's, in which this epoch ends at this offset.
     Diverging(LogPlace),
 }
 
@@ -79,7 +77,7 @@ pub enum FetchOutcome {
 #[deprecated(note = "renamed to `FetchOutcome`")]
 pub type News = FetchOutcome;
 
-/// What to do after a response, before the next request.
+/// The action to take after a response, before the next request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Append these batches; there may be none.
@@ -91,8 +89,8 @@ pub enum Next {
         /// The snapshot.
         id: SnapshotId,
     },
-    /// The log on disk has batches that were never committed: truncate it to where it agrees with
-    /// this, then call [`Observer::continue_at`] with its new end.
+    /// The log on disk has batches that were never committed: truncate it to where it diverges from this position, then
+    /// call [`Observer::continue_at`] with its new end.
     Truncate(LogPlace),
     /// There is no leader, or none is known: pause before the next request.
     Pause,
@@ -107,16 +105,16 @@ pub enum ObserverError {
     Records {
         /// End of this node's log.
         at: Offset,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// The controllers no longer have committed batches.
+    /// The controllers have lost committed batches.
     #[error(
         "the controllers' log holds epoch {} up to offset {} only, but offset {committed} was committed: \
          they have lost metadata", leader.epoch, leader.end
     )]
     Lost {
-        /// Committed offset that this node knows.
+        /// The committed offset known to this node.
         committed: Offset,
         /// Where the leader's log diverges.
         leader: LogPlace,
@@ -124,7 +122,7 @@ pub enum ObserverError {
 }
 
 impl ObserverError {
-    /// Whose fault it is.
+    /// The party responsible for the error.
     pub fn blame(&self) -> Blame {
         match self {
             Self::Records { .. } => Blame::Client,
@@ -141,14 +139,14 @@ pub struct Observer {
     tries: usize,
     /// End of the log on disk.
     committed: LogPlace,
-    /// Batches after it that are not known to be committed.
+    /// Later batches that are not yet known to be committed.
     pending: VecDeque<Batch>,
     /// `None` until a leader has confirmed the log on disk.
     high_watermark: Option<Offset>,
 }
 
 impl Observer {
-    /// An observer with this end of its log, which knows this epoch.
+    /// Creates an observer from its log end and its latest known epoch.
     pub fn new(committed: LogPlace, epoch: LeaderEpoch) -> Self {
         Self {
             epoch: epoch.max(committed.epoch),
@@ -181,8 +179,8 @@ impl Observer {
         FetchPlace { epoch: self.epoch, at, high_watermark: self.high_watermark }
     }
 
-    /// Notes that a request failed or its response was unreadable: the next one goes to another
-    /// controller, to find the leader.
+    /// Handles a failed request or an unreadable response: the next request goes to another controller, to discover the
+    /// leader.
     pub fn failed(&mut self) {
         self.leader = None;
         self.tries = self.tries.wrapping_add(1);
@@ -191,7 +189,7 @@ impl Observer {
     /// Handles a response.
     ///
     /// # Errors
-    /// It contradicts committed records; only the epoch and its leader were updated.
+    /// The response contradicts committed records; only the epoch and its leader were updated.
     pub fn answered(&mut self, answer: FetchAnswer) -> Result<Next, ObserverError> {
         if answer.epoch < self.epoch {
             // This controller does not know the current epoch yet.
@@ -206,7 +204,7 @@ impl Observer {
         };
         let known = self.leader.replace(leader) == Some(leader) && asked == answer.epoch;
         match answer.news {
-            // A leader that was just elected and does not serve yet also answers like this.
+            // A newly elected leader that is not serving yet also responds this way.
             FetchOutcome::NotLeader if known => Ok(Next::Pause),
             FetchOutcome::NotLeader => Ok(Next::Append(Vec::new())),
             FetchOutcome::Snapshot(id) => {
@@ -216,8 +214,7 @@ impl Observer {
             FetchOutcome::Diverging(place) => self.diverged(place),
             FetchOutcome::Records(records) => {
                 self.take(records)?;
-                // The high watermark never goes back; a new leader may report a lower one for a
-                // moment.
+                // The high watermark never decreases, although a new leader may briefly report a lower one.
                 self.high_watermark = self.high_watermark.max(answer.high_watermark);
                 Ok(Next::Append(self.commit()))
             }
@@ -265,7 +262,7 @@ impl Observer {
                 end: header.next_offset(),
                 epoch: header.leader_epoch.unwrap_or_default(),
             };
-            assert!(self.committed.end == header.base_offset, "a gap in the metadata log");
+            assert!(self.committed.end == header.base_offset, "the metadata log has a gap");
             committed.push(Committed {
                 base: header.base_offset,
                 end: place.end,
@@ -278,15 +275,14 @@ impl Observer {
         committed
     }
 
-    /// Continues at a new end of the log on disk, after a snapshot was installed or the log was
-    /// truncated.
+    /// Resumes from a new on-disk log end, after a snapshot was installed or the log was truncated.
     pub fn continue_at(&mut self, place: LogPlace) {
         assert!(self.pending.is_empty(), "no batch may be pending");
         self.committed = place;
         self.epoch = self.epoch.max(place.epoch);
     }
 
-    /// Newest epoch.
+    /// The latest known epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
@@ -296,7 +292,7 @@ impl Observer {
         self.leader
     }
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self, voters: usize) -> Stats {
         let end = self.fetch().at;
         Stats {
@@ -342,7 +338,7 @@ mod tests {
         FetchAnswer { epoch, leader, high_watermark: Some(Offset(high_watermark)), news }
     }
 
-    /// Passes in responses one by one; each line shows the result and the next request.
+    /// Feeds the responses in one by one; each line shows the resulting action and the next request.
     fn check(mut observer: Observer, answers: Vec<FetchAnswer>, expected: &str) {
         let mut said = String::new();
         for answer in answers {

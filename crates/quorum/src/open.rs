@@ -1,13 +1,13 @@
-//! Decides how a node starts with the files it finds: resume, begin, or adopt the directory.
+//! Decides from the files on disk how a node starts: resume, begin fresh, or adopt the directory.
 //!
-//! * **Resume**: Ottla's state file is the newest; raft continues after the end of the metadata log.
+//! * **Resume**: Ottla's state file is the newest; raft continues from the end of the metadata log.
 //! * **Begin**: there are no files yet.
-//! * **Adopt**: `quorum-state` or the metadata log is newer than Ottla's state file, so a Java
-//!   controller has written here since. Ottla's write-ahead log is void then. An empty one starts
-//!   after the end of the metadata log, in the highest term of all files. Only a sole voter may do
-//!   this, because other Ottla voters would have a different log.
+//! * **Adopt**: `quorum-state` or the metadata log is newer than Ottla's state file, so a Java controller has written
+//! to the directory in the meantime. Ottla's write-ahead log is then obsolete. An empty one starts at the end of the
+//! metadata log, in the highest term found in any file. Only a sole voter may adopt a directory, because other Ottla
+//! voters would have a different log.
 //!
-//! This file does no I/O.
+//! This module does no I/O.
 
 use bytes::Bytes;
 use ottla_types::{Blame, LeaderEpoch, Offset};
@@ -30,23 +30,22 @@ pub struct Disk {
     pub wal: Option<Bytes>,
     /// `quorum-state`, if it exists.
     pub quorum_state: Option<Bytes>,
-    /// Ends of the recovered metadata log.
+    /// End offset and last epoch of the recovered metadata log.
     pub log: LogEnds,
-    /// The newest complete snapshot that does not end after the log, if there is one; `0-0` counts
-    /// too. The metadata image is loaded from it and from the log after it.
+    /// The newest complete snapshot that does not end beyond the log, if any, including `0-0`. The metadata image is
+    /// loaded from it and from the log that follows it.
     pub snapshot: Option<SnapshotId>,
-    /// The state after the control records of that snapshot and of the log after it.
+    /// The state after applying the control records of that snapshot and of the log that follows it.
     pub control: ControlState,
-    /// Complete snapshots that end after the log, with their own control records. A crash leaves
-    /// one if it lost unsynced batches that the snapshot covers, or if it interrupted the
-    /// installation of a leader's snapshot; [`crate::Output::InstallSnapshot`] follows then. Others
-    /// were fetched but never installed, and are ignored. A caller that only has snapshots of its
-    /// own may put the newest into `snapshot` and `control` in any case.
+    /// Complete snapshots that end beyond the log, with their own control records. A crash leaves such a snapshot if it
+    /// lost unsynced batches that the snapshot covers, or if it interrupted the installation of a leader's snapshot;
+    /// [`crate::Output::InstallSnapshot`] then follows. Any others were fetched but never installed, and are ignored. A
+    /// caller that only has locally written snapshots may always put the newest into `snapshot` and `control` instead.
     pub ahead: Vec<(SnapshotId, ControlState)>,
 }
 
 impl Disk {
-    // Newest first.
+    // The snapshots that end beyond the log, newest first.
     fn ahead(&self) -> Vec<(SnapshotId, &ControlState)> {
         let own = self.snapshot.map(|id| (id, &self.control));
         let ahead = self.ahead.iter().map(|(id, control)| (*id, control));
@@ -57,8 +56,8 @@ impl Disk {
     }
 }
 
-/// Splits complete snapshots into the newest that does not end after the log, which the state is
-/// loaded from, and those that do ([`Disk::ahead`]).
+/// Splits complete snapshots into the newest one that does not end beyond the log, from which the state is loaded, and
+/// those that do ([`Disk::ahead`]).
 pub fn choose_snapshots(
     complete: impl IntoIterator<Item = SnapshotId>,
     log_end: Offset,
@@ -80,25 +79,25 @@ pub struct LogEnds {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Ottla's state file is damaged.
+    /// Ottla's state file is corrupt.
     #[error(transparent)]
     State(#[from] StateFileError),
-    /// Ottla's write-ahead log is damaged.
+    /// Ottla's write-ahead log is corrupt.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// Kafka's `quorum-state` is damaged.
+    /// Kafka's `quorum-state` is corrupt.
     #[error(transparent)]
     QuorumState(#[from] QuorumStateError),
     /// There is a write-ahead log without its state file, so this node does not know how it has
     /// voted.
     #[error("ottla-quorum.wal exists without its ottla-quorum.state")]
     StateMissing,
-    /// The write-ahead log does not begin at the entry where the state file says it was trimmed.
-    #[error("ottla-quorum.wal begins with entry {first}, but entry {expected} is needed")]
+    /// The write-ahead log does not start right after the trim point in the state file.
+    #[error("ottla-quorum.wal starts at entry {first}, expected entry {expected}")]
     WalStart {
         /// First entry in the file.
         first: u64,
-        /// First entry that is needed.
+        /// The expected first entry.
         expected: u64,
     },
     /// The metadata log has lost records that were synced.
@@ -106,22 +105,23 @@ pub enum OpenError {
     LogBehind {
         /// End of the log.
         end: Offset,
-        /// Offset up to which it was synced.
+        /// The offset up to which the log was synced.
         synced: Offset,
     },
-    /// Another implementation has written here, and this node is not the only voter.
+    /// Another implementation has written to the directory, and this node is not the only voter.
     #[error(
-        "the metadata log was written by another implementation since ({evidence}), and only a \
-         quorum of one voter can be taken over"
+        "the metadata log was last written by another implementation ({evidence}); only a single-voter quorum \
+         can take over such a directory"
     )]
     Adopt {
-        /// What shows this.
+        /// The evidence for the other implementation's writes.
         evidence: String,
     },
 }
 
 impl OpenError {
-    /// Whose fault it is. The operator can start another program on files that are whole, but of another format.
+    /// The party responsible for the error. Files that are intact but in another format are the operator's to fix, by
+    /// starting a different program.
     pub fn blame(&self) -> Blame {
         match self {
             Self::State(StateFileError::Format | StateFileError::Newer(_))
@@ -138,11 +138,11 @@ impl OpenError {
     }
 }
 
-/// State to start with.
+/// The state that a node starts with.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) state: StateFile,
-    /// Entries after the trimmed point.
+    /// Entries after the trim point.
     pub(crate) entries: Vec<LogEntry>,
     /// The last entry that the metadata log holds.
     pub(crate) applied: LogPoint,
@@ -153,7 +153,7 @@ pub(crate) struct Opened {
     pub(crate) write_state: bool,
     /// Whether the write-ahead log must be rewritten.
     pub(crate) write_wal: bool,
-    /// The snapshot whose installation was interrupted: the metadata log must continue at its end.
+    /// The snapshot whose installation was interrupted: the metadata log must restart at its end offset.
     pub(crate) install: Option<SnapshotId>,
     pub(crate) adopted: bool,
 }
@@ -193,8 +193,8 @@ pub(crate) fn open(
     Ok(opened)
 }
 
-// After a truncation the log may be empty, with a snapshot that covers all before it; then the
-// epoch is the snapshot's.
+// After a truncation the log may be empty, with a snapshot that covers everything before it; the last epoch is then the
+// snapshot's.
 fn known_epoch(disk: &Disk) -> Disk {
     let mut disk = disk.clone();
     let covers = disk.snapshot.filter(|id| id.end > Offset::ZERO && id.end == disk.log.end);
@@ -202,7 +202,7 @@ fn known_epoch(disk: &Disk) -> Disk {
     disk
 }
 
-/// Raft's number for this node: the stored one, or the one derived from its key.
+/// This node's raft id: the stored id, or the id derived from its key.
 pub(crate) fn own_id(state: &StateFile, own: ReplicaKey) -> RaftId {
     let id = state.ids.number_for(own);
     id.expect("a node knows its own directory id")
@@ -264,7 +264,7 @@ fn adopt(
     let voted = quorum_state.map(|state| state.epoch);
     let newest = epoch.max(voted).map_or(0, |epoch| u64::from(epoch.0));
     let last_term = epoch.map_or(0, |epoch| u64::from(epoch.0));
-    // Start above all indexes of the void log, so that none is used twice.
+    // Start above all indexes of the obsolete write-ahead log, so that none is reused.
     let index = old.trimmed.index.max(end.0);
     let trimmed = LogPoint { index, term: last_term, end, epoch };
     let state = StateFile {
@@ -286,7 +286,7 @@ fn resume(
     quorum_epoch: Option<LeaderEpoch>,
 ) -> Result<Result<Opened, String>, OpenError> {
     let trimmed = state.trimmed;
-    // A void or missing log is the result of a crash between writing the state file and the log.
+    // An obsolete or missing write-ahead log results from a crash between writing the state file and writing the log.
     let valid = wal.filter(|wal| wal.generation == state.generation);
     let missing = valid.is_none();
     let WalContents { mut entries, last_write, torn, .. } = valid.unwrap_or_default();
@@ -325,14 +325,16 @@ fn resume(
     };
     let Some(applied) = applied else {
         let (end, epoch) = (log.end, log.last_epoch);
-        return Ok(Err(format!("the log ends at {end} in {epoch:?}, where no entry does")));
+        return Ok(Err(format!(
+            "the log ends at offset {end} in epoch {epoch:?}, which matches no write-ahead log entry"
+        )));
     };
     let opened = start(state, entries, applied, VoterSet::default(), &disk.control);
     Ok(Ok(Opened { last_write, write_state: false, write_wal: torn || missing, ..opened }))
 }
 
-// Finds a snapshot after the end of the log whose raft index is known: the one that the write-ahead
-// log was started after, or one written by this node of batches that the log then lost.
+// Finds a snapshot beyond the log end whose raft index is known: the snapshot after which the write-ahead log starts,
+// or a locally written snapshot of batches that the log later lost.
 fn install_again<'a>(
     disk: &'a Disk,
     trimmed: LogPoint,

@@ -1,8 +1,8 @@
-//! Messages between controllers: raft's messages as types of this crate, decoded within limits.
+//! Messages between controllers: this crate's representation of raft messages, decoded with size limits.
 //!
-//! Received bytes are decoded into a [`PeerMessage`] first and converted to raft's types then, so
-//! that raft's protobuf library never reads bytes from the network (RUSTSEC-2024-0437 is about its
-//! recursion on input). This file only checks the form; the quorum checks the content.
+//! Received bytes are first decoded into a [`PeerMessage`] and then converted to raft's types, so that raft's protobuf
+//! library never reads bytes from the network (it is subject to unbounded recursion, RUSTSEC-2024-0437). This module
+//! only checks that a message is well-formed; the quorum validates the content.
 
 use bytes::{Buf, Bytes};
 use prost::Message as _;
@@ -16,17 +16,17 @@ use crate::ids::{IdTable, RaftId, ReplicaKey};
 use crate::snapshot::SnapshotId;
 use crate::voters::{Endpoint, Voter};
 
-/// Largest message that is decoded, in bytes.
+/// Maximum size of a peer message, in bytes.
 pub const MAX_PEER_MESSAGE: usize = 16 << 20;
-/// Largest greeting that is decoded, in bytes.
+/// Maximum size of a hello message, in bytes.
 const MAX_GREETING: usize = 16 << 10;
-// Elements take more memory than bytes in the message, so their number is limited separately.
+// Decoded entries use more memory than their encoding, so their count is limited separately.
 const MAX_ELEMENTS: usize = 100_000;
 const ENTRIES_TAG: u32 = 14;
-// The context that raft sets in a vote request that was caused by a leadership transfer.
+// The context that raft sets in a vote request caused by a leadership transfer.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// One message between controllers; fields have raft's names and meaning.
+/// One message between controllers; the fields have the same names and meaning as in raft.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerMessage {
     /// Cluster of the sender.
@@ -59,13 +59,13 @@ pub struct PeerMessage {
     /// Index of the sender's last committed entry.
     #[prost(uint64, tag = "10")]
     pub commit: u64,
-    /// Its term.
+    /// Term of the entry at `commit`.
     #[prost(uint64, tag = "11")]
     pub commit_term: u64,
-    /// Whether this is a refusal.
+    /// Whether this is a rejection.
     #[prost(bool, tag = "12")]
     pub reject: bool,
-    /// Index from which the sender of a refusal wants to continue.
+    /// In a rejection, the index from which the sender wants replication to continue.
     #[prost(uint64, tag = "13")]
     pub reject_hint: u64,
     /// Entries after `index`.
@@ -79,7 +79,7 @@ pub struct PeerMessage {
     pub transfer: bool,
 }
 
-/// One entry.
+/// A raft log entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerEntry {
     /// Raft index.
@@ -88,10 +88,10 @@ pub struct PeerEntry {
     /// Raft term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Number of the voter that is added; 0 if none.
+    /// Raft id of the voter to add; 0 if none.
     #[prost(uint64, tag = "3")]
     pub added: u64,
-    /// Number of the voter that is removed; 0 if none.
+    /// Raft id of the voter to remove; 0 if none.
     #[prost(uint64, tag = "4")]
     pub removed: u64,
     /// The batch in Kafka's format.
@@ -102,10 +102,10 @@ pub struct PeerEntry {
 /// The identity of a snapshot, and what the receiver needs in addition to its records.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerSnapshot {
-    /// Raft index of the last entry that it covers.
+    /// Raft index of the last entry that the snapshot covers.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
+    /// Term of that entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// End offset.
@@ -122,7 +122,7 @@ pub struct PeerSnapshot {
     pub ids: Vec<PeerId>,
 }
 
-/// A replica and its number.
+/// A replica and its raft id.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerId {
     /// Raft id.
@@ -136,19 +136,19 @@ pub struct PeerId {
     pub directory: Bytes,
 }
 
-/// Greeting of a controller that has no leader, for the current leader.
+/// The hello message that a controller without a leader sends to the current leader.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerGreeting {
-    /// Its cluster.
+    /// The sender's cluster id.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Its node id.
+    /// The sender's node id.
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// Its directory id.
+    /// The sender's directory id.
     #[prost(bytes = "bytes", tag = "3")]
     pub directory: Bytes,
-    /// Its endpoints.
+    /// The sender's endpoints.
     #[prost(message, repeated, tag = "4")]
     pub endpoints: Vec<PeerEndpoint>,
 }
@@ -167,41 +167,42 @@ pub struct PeerEndpoint {
     pub port: u32,
 }
 
-/// Why a message is refused without an answer.
+/// Why a message is rejected without a response.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// The bytes are not a message.
-    #[error("not a quorum message")]
+    /// The bytes are not a valid message.
+    #[error("malformed quorum message")]
     Form(#[from] prost::DecodeError),
     /// The message is too long, or has too many entries.
     #[error("quorum message of {len} bytes or {elements} entries is too large")]
     TooLarge {
-        /// Bytes.
+        /// Size in bytes.
         len: usize,
-        /// Entries.
+        /// Number of entries.
         elements: usize,
     },
     /// A field has an invalid value.
-    #[error("quorum message with an impossible {0}")]
+    #[error("quorum message has an invalid {0}")]
     Field(&'static str),
-    /// The sender is of another cluster.
-    #[error("quorum message from cluster {0:?}")]
+    /// The sender belongs to a different cluster.
+    #[error("quorum message is from a different cluster, {0:?}")]
     Cluster(String),
-    /// The message is for another disk, for example because this node's disk was replaced.
-    #[error("quorum message for {0}, which this disk is not")]
+    /// The message is addressed to a different raft id, for example because this node's disk was replaced.
+    #[error("quorum message is addressed to raft id {0}, not to this replica")]
     Receiver(String),
-    /// A type that peers must not send. Raft followers would forward proposals, but only the leader
-    /// may propose, because batches contain their base offset.
+    /// A message type that peers must not send. Raft followers would forward proposals, but only the leader may
+    /// propose, because batches contain their base offset.
     #[error("quorum messages of type {0} are not accepted from peers")]
     Kind(String),
-    /// It contradicts this node's log.
-    #[error("quorum message contradicts this log: {0}")]
+    /// The message contradicts this node's log.
+    #[error("quorum message contradicts the local log: {0}")]
     Contradiction(String),
 }
 
 impl PeerError {
-    /// Whose fault it is. Only controllers of Ottla send these messages, so a malformed one is a bug.
+    /// The party responsible for the error. Only Ottla controllers send these messages, so a malformed message is a
+    /// bug.
     pub fn blame(&self) -> Blame {
         match self {
             // The sender does not know yet that this node has a new disk.
@@ -214,10 +215,10 @@ impl PeerError {
 }
 
 impl PeerMessage {
-    /// Decodes a message, within limits.
+    /// Decodes a message, enforcing size limits.
     ///
     /// # Errors
-    /// The form is invalid, or a limit is exceeded.
+    /// The message is malformed, or exceeds a limit.
     pub fn parse(bytes: Bytes) -> Result<Self, PeerError> {
         let len = bytes.len();
         if len > MAX_PEER_MESSAGE {
@@ -235,7 +236,7 @@ impl PeerMessage {
         self.encode_to_vec().into()
     }
 
-    /// The replica that sent it.
+    /// The replica that sent the message.
     pub(crate) fn sender(&self) -> Result<ReplicaKey, PeerError> {
         replica(self.from_node, &self.from_directory)
     }
@@ -276,7 +277,7 @@ impl PeerMessage {
         Ok(message)
     }
 
-    /// Converts from raft's type. `snapshot` is set if the message names one.
+    /// Converts from raft's type. `snapshot` is set if the message offers a snapshot.
     pub(crate) fn from_raft(
         message: &Message,
         cluster_id: &str,
@@ -284,7 +285,7 @@ impl PeerMessage {
         snapshot: Option<PeerSnapshot>,
     ) -> Self {
         let entries = message.entries.iter().map(|entry| {
-            let (kind, batch) = kind_of(entry).expect("our own entries have known types");
+            let (kind, batch) = kind_of(entry).expect("local entries have known types");
             let (added, removed) = match kind {
                 EntryKind::Empty | EntryKind::Batch => (0, 0),
                 EntryKind::AddVoter(id) => (id.to_wire(), 0),
@@ -314,7 +315,7 @@ impl PeerMessage {
 }
 
 impl PeerGreeting {
-    /// The greeting of a controller.
+    /// Creates a controller's hello message.
     pub fn new(cluster_id: &str, own: &Voter) -> Self {
         let endpoint = |endpoint: &Endpoint| PeerEndpoint {
             name: endpoint.name.clone(),
@@ -329,15 +330,15 @@ impl PeerGreeting {
         }
     }
 
-    /// Encodes the greeting for the network.
+    /// Encodes the hello message for the network.
     pub fn encode(&self) -> Bytes {
         self.encode_to_vec().into()
     }
 
-    /// Decodes a greeting, within limits.
+    /// Decodes a hello message, enforcing a size limit.
     ///
     /// # Errors
-    /// The form is invalid, or a limit is exceeded.
+    /// The message is malformed, or exceeds the limit.
     pub fn parse(bytes: Bytes) -> Result<Self, PeerError> {
         let len = bytes.len();
         if len > MAX_GREETING {

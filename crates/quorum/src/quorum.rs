@@ -1,8 +1,8 @@
-//! The state machine: raft's node, the offsets of its entries, and the outputs.
+//! The state machine: the raft node, the offsets of its entries, and the outputs.
 //!
-//! This file has construction, inputs and timers. `ready.rs` turns raft's output into writes,
-//! messages and appends; `lead.rs` has the leader's part; `receive.rs` checks messages of peers;
-//! `describe.rs` describes the state. No file reads a clock or does I/O.
+//! This module contains construction, inputs and timers. `ready.rs` turns raft's output into writes, messages and
+//! appends; `lead.rs` implements the leader role; `receive.rs` validates peer messages; `describe.rs` describes the
+//! state. None of them reads a clock or does I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -28,30 +28,27 @@ use crate::store::Store;
 use crate::transfer::Transfer;
 use crate::voters::{Voter, VoterSet};
 
-// Ticks per `controller.quorum.fetch.timeout.ms`. A tick is shorter if
-// `controller.quorum.election.timeout.ms` is: otherwise a node that hears of a candidate just
-// before its own tick would soon become a candidate itself.
+// Ticks per `controller.quorum.fetch.timeout.ms`. A short `controller.quorum.election.timeout.ms` shortens the tick;
+// otherwise a node that receives a vote request just before its own tick would soon become a candidate itself.
 const PATIENCE_TICKS: u32 = 20;
 const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: usize = 2;
-/// Followers add this fraction of the random wait between elections to the time they wait for a
-/// leader.
+/// Followers add the election jitter, divided by this, to the time they wait for their leader.
 const FOLLOWER_JITTER: usize = 5;
-/// When a leader's process has ended, its followers stand for election within this fraction of the
-/// longest backoff.
+/// When the leader's process has exited, its followers start an election within the maximum backoff divided by this.
 const BEREFT_PART: u32 = 4;
-/// How often the election timeout is doubled at most.
+/// Maximum number of times that the election timeout is doubled.
 const DOUBLINGS_MAX: u32 = 3;
 const MESSAGE_BYTES: u64 = 1 << 20;
 const INFLIGHT_MESSAGES: usize = 64;
 
-/// One node of the metadata quorum. See the crate's documentation for how it is driven.
+/// One node of the metadata quorum. See the crate documentation for how to drive it.
 pub struct Quorum {
     pub(crate) config: QuorumConfig,
     pub(crate) own: RaftId,
     pub(crate) raw: RawNode<Store>,
     pub(crate) now: Now,
-    /// Content of the state file, after the next writes.
+    /// The content of the state file once the next writes complete.
     pub(crate) state: StateFile,
     pub(crate) quorum_state: Option<QuorumState>,
     pub(crate) dirty: Dirty,
@@ -60,13 +57,13 @@ pub struct Quorum {
     pub(crate) in_flight: Option<InFlight>,
     pub(crate) last_persist: u64,
     pub(crate) outputs: VecDeque<Output>,
-    /// End of the metadata log after all outputs are carried out: the high watermark.
+    /// The metadata log's end offset once all outputs are executed: the high watermark.
     pub(crate) log_end: Offset,
     pub(crate) control: ControlState,
     pub(crate) voters: VoterSet,
     pub(crate) leading: Option<Leading>,
     pub(crate) reported: (u64, u64),
-    /// Nodes that voted for this node in the term.
+    /// A term, and the nodes that voted for this node in it.
     pub(crate) granted: (u64, BTreeSet<RaftId>),
     pub(crate) transfer: Transfer,
     pub(crate) syncing: bool,
@@ -74,7 +71,7 @@ pub struct Quorum {
     pub(crate) history: BTreeMap<u64, VoterSet>,
     pub(crate) observers: Observers,
     adopted: bool,
-    /// Peers that are not in the state file (yet), known from their messages.
+    /// Peers that are not in the state file (yet), learned from their messages.
     pub(crate) seen: BTreeMap<RaftId, ReplicaKey>,
     timing: Timing,
 }
@@ -92,7 +89,7 @@ impl std::fmt::Debug for Quorum {
     }
 }
 
-// Raft counts ticks; the random part of its timeouts is added here, from the seed.
+// Raft counts ticks; the jitter for its timeouts is generated here, from the seed.
 #[derive(Clone, Copy, Debug)]
 struct Timing {
     tick: Duration,
@@ -103,9 +100,9 @@ struct Timing {
     jitter: usize,
     random: u64,
     deadline: Option<MonoTime>,
-    /// The last term with a leader, as far as this node knows.
+    /// The latest term known to have had a leader.
     led: u64,
-    /// The term whose leader's process has ended: its followers do not wait for the fetch timeout.
+    /// The term whose leader's process has exited; its followers do not wait for the fetch timeout.
     bereft: Option<u64>,
 }
 
@@ -136,9 +133,8 @@ impl Timing {
         timing
     }
 
-    // The election timeout in ticks. A vote counts only once it is on the voter's disk. If disks
-    // are slower than the timeout, each candidate would give up before its votes arrive; so each
-    // failed election doubles it.
+    // The election timeout in ticks. A vote is granted only once it is on the voter's disk. If disks are slower than
+    // the timeout, every candidate would time out before its votes arrive, so each failed election doubles the timeout.
     fn election_ticks(&self, term: u64) -> usize {
         let failed = u32::try_from(term.saturating_sub(self.led + 1)).unwrap_or(DOUBLINGS_MAX);
         self.candidate_ticks << failed.min(DOUBLINGS_MAX)
@@ -146,7 +142,8 @@ impl Timing {
 
     fn draw(&mut self) {
         let range = u64::try_from(self.jitter_ticks + 1).expect("a usize has at most 64 bits");
-        self.jitter = usize::try_from(self.next_random() % range).expect("less than a usize");
+        self.jitter =
+            usize::try_from(self.next_random() % range).expect("the jitter fits in usize");
     }
 
     fn random_part(&mut self, of: Duration) -> Duration {
@@ -165,16 +162,15 @@ impl Timing {
 }
 
 impl Quorum {
-    /// Starts a node with the files on disk. Outputs may be ready; a sole voter has already elected
-    /// itself.
+    /// Starts a node from the files on disk. Outputs may already be pending; a sole voter has already elected itself.
     ///
     /// # Errors
     /// The directory cannot be used.
     ///
     /// # Panics
-    /// If the configuration names no directory for this node.
+    /// Panics if the configuration has no directory id for this node.
     pub fn open(config: QuorumConfig, disk: &Disk, now: Now) -> Result<Self, OpenError> {
-        assert!(config.own.directory.is_some(), "a node knows its directory id");
+        assert!(config.own.directory.is_some(), "the local replica must have a directory id");
         let opened = open(config.own, &config.static_voters, disk)?;
         let own = own_id(&opened.state, config.own);
         let mut timing = Timing::new(&config);
@@ -183,7 +179,7 @@ impl Quorum {
         let mut quorum = Self::assemble(config, opened, own, raw, timing, now);
         if quorum.voters.is_only_voter(quorum.config.own) {
             // No other node can win, so there is no reason to wait.
-            quorum.raw.campaign().expect("a sole voter may stand");
+            quorum.raw.campaign().expect("a sole voter can start an election");
         }
         quorum.note_role();
         Ok(quorum)
@@ -238,13 +234,13 @@ impl Quorum {
         quorum
     }
 
-    /// Handles an event. An error means that a peer's message was refused; it should be logged.
+    /// Handles an event. An error means that a peer's message was rejected; it should be logged.
     ///
     /// # Errors
-    /// The message was refused; nothing changed.
+    /// The message was rejected; nothing changed.
     ///
     /// # Panics
-    /// If an acknowledgement does not match a request.
+    /// Panics if an acknowledgement does not match a request.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<(), PeerError> {
         self.now = now;
         let result = match input {
@@ -282,17 +278,16 @@ impl Quorum {
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         if self.timing.deadline.is_some_and(|deadline| deadline <= now.mono) {
-            // One tick per call: after a pause of the process, the node must not count the whole
-            // time as silence of its leader.
+            // One tick per call: after a process pause, the node must not attribute the entire gap to an unresponsive
+            // leader.
             self.timing.deadline = None;
             self.tick();
         }
         self.note_role();
     }
 
-    /// Notes that the process of another node has ended, as its host reports. If that was the
-    /// leader, this node stands for election after a short random wait. If the report was wrong,
-    /// the other voters refuse their votes.
+    /// Handles the caller's report that another node's process has exited. If that node was the leader, this node
+    /// starts an election after a short random delay. If the report was wrong, the other voters deny their votes.
     pub fn peer_ended(&mut self, now: Now, node: NodeId) {
         self.now = now;
         let leader = RaftId::from_wire(self.raw.raft.leader_id).and_then(|id| self.peer_key(id));
@@ -300,9 +295,9 @@ impl Quorum {
         if raft.state == StateRole::Follower && leader.is_some_and(|key| key.node == node) {
             let term = raft.term;
             raft.become_follower(term, 0);
-            // All followers learn of it at the same moment, and their ticks are in step with the
-            // leader's messages. If two stood for election at once, neither might win, and the
-            // election would take another timeout.
+            // All followers detect the exit at the same moment, and their ticks are synchronized by the leader's
+            // messages. If two started an election at once, the vote could split, and the election would take another
+            // timeout.
             let wait = self.timing.random_part(self.config.election_backoff_max / BEREFT_PART);
             (self.timing.bereft, self.timing.deadline) = (Some(term), Some(now.mono.after(wait)));
         }
@@ -328,7 +323,7 @@ impl Quorum {
         }
         let raft = &mut self.raw.raft;
         if !raft.promotable() && raft.state == StateRole::Follower {
-            // This node cannot become a candidate; it can only notice that the leader is silent.
+            // This node cannot become a candidate; it can only detect that the leader has timed out.
             raft.election_elapsed += 1;
             if raft.election_elapsed >= self.timing.follower_ticks {
                 let term = raft.term;
@@ -339,16 +334,15 @@ impl Quorum {
         let jitter = self.timing.jitter;
         let patience = match raft.state {
             StateRole::Leader => None,
-            // Followers rarely miss their leader in the same tick, so a small random part is
-            // enough. A larger one would delay the election.
+            // Followers rarely time out in the same tick, so a small jitter is enough. A larger one would delay the
+            // election.
             StateRole::Follower if raft.leader_id != 0 => {
                 Some(self.timing.follower_ticks + jitter / FOLLOWER_JITTER)
             }
-            // The leader's process has ended and the random wait is over. (In a new term another
-            // node is a candidate already, and this one lets it go first.)
+            // The leader's process has exited and the random delay has passed. (If the term has advanced, another node
+            // is already a candidate, and this node lets it go first.)
             StateRole::Follower if self.timing.bereft == Some(raft.term) => Some(1),
-            // A follower without a leader, for example after a start, waits for the election
-            // timeout only.
+            // A follower without a leader, for example after startup, waits only for the election timeout.
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
                 Some(self.timing.election_ticks(raft.term) + jitter)
             }
@@ -362,8 +356,8 @@ impl Quorum {
         self.tick_leader();
     }
 
-    // Compares raft's role with the last known one, and handles changes. Called after everything
-    // that may change it.
+    // Compares raft's role with the last known role, and handles any transition. Called after everything that may
+    // change the role.
     pub(crate) fn note_role(&mut self) {
         let raft = &self.raw.raft;
         let (term, leader, leads) = (raft.term, raft.leader_id, raft.state == StateRole::Leader);
@@ -375,7 +369,7 @@ impl Quorum {
             self.stop_leading();
         }
         if self.reported != (term, leader) {
-            assert!(self.reported.0 <= term, "an epoch only grows");
+            assert!(self.reported.0 <= term, "the epoch must not decrease");
             self.reported = (term, leader);
             let leader = RaftId::from_wire(leader).and_then(|id| self.peer_key(id));
             let leader = leader.map(|key| key.node);
@@ -396,10 +390,10 @@ impl Quorum {
         };
     }
 
-    /// Sets raft's voters to exactly the set in the log. Raft makes one change at a time; a new
-    /// voter that started from an empty set would count only itself at first.
+    /// Sets raft's voters to exactly the set in the log. Raft applies one change at a time, so a new voter that started
+    /// from an empty set would otherwise count only itself at first.
     pub(crate) fn set_conf_state(&mut self) {
-        let ids = |key| self.state.ids.find(key).expect("every voter has a number").to_wire();
+        let ids = |key| self.state.ids.find(key).expect("every voter has a raft id").to_wire();
         let wanted: BTreeSet<u64> = self.voters.keys().map(ids).collect();
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let current: BTreeSet<u64> = conf.get_voters().iter().copied().collect();
@@ -411,25 +405,25 @@ impl Quorum {
             self.conf_change(ConfChangeType::RemoveNode, *id);
         }
         if self.raw.raft.state != StateRole::Leader {
-            // A learner is known only to the leader that sends to it.
+            // A learner is known only to the leader that replicates to it.
             for id in learners.difference(&wanted) {
                 self.conf_change(ConfChangeType::RemoveNode, *id);
             }
         }
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let current: BTreeSet<u64> = conf.get_voters().iter().copied().collect();
-        assert_eq!(current, wanted, "raft counts other voters than the log names");
+        assert_eq!(current, wanted, "raft's voters differ from the voters in the log");
     }
 
     pub(crate) fn conf_change(&mut self, kind: ConfChangeType, id: u64) {
         let mut change = ConfChange { node_id: id, ..ConfChange::default() };
         change.set_change_type(kind);
-        self.raw.apply_conf_change(&change).expect("single changes are possible");
+        self.raw.apply_conf_change(&change).expect("a single configuration change is always valid");
     }
 
     fn persisted(&mut self, number: PersistNumber) {
-        let in_flight = self.in_flight.take().expect("something is being written");
-        assert_eq!(in_flight.persist, number, "writes are acknowledged in order");
+        let in_flight = self.in_flight.take().expect("a write is in flight");
+        assert_eq!(in_flight.persist, number, "writes must be acknowledged in order");
         if let Some(ready) = in_flight.ready {
             self.raw.on_persist_ready(ready);
         }
@@ -439,13 +433,13 @@ impl Quorum {
         self.send_all(in_flight.held);
     }
 
-    /// Whether a snapshot is being installed. Raft cannot stand for election then, because it would
-    /// look for entries between the last applied one and the snapshot.
+    /// Whether a snapshot is being installed. Raft cannot start an election during that time, because it would look for
+    /// entries between the last applied entry and the snapshot.
     pub(crate) fn installs(&self) -> bool {
         self.in_flight.as_ref().is_some_and(|in_flight| in_flight.installs.is_some())
     }
 
-    /// Whether this start took over a directory that another implementation has written.
+    /// Whether this node, at startup, took over a directory that another implementation had written.
     pub fn adopted(&self) -> bool {
         self.adopted
     }
@@ -455,7 +449,7 @@ impl Quorum {
         Voter::new(self.config.own, self.config.endpoints.clone())
     }
 
-    /// This node's raft id, which is in its files.
+    /// This node's raft id, as stored in its files.
     pub fn raft_id(&self) -> RaftId {
         self.own
     }
@@ -480,12 +474,12 @@ impl Quorum {
         &self.voters
     }
 
-    /// Committed control records.
+    /// The state after the committed control records.
     pub fn control(&self) -> &ControlState {
         &self.control
     }
 
-    /// Every replica that has a number.
+    /// The raft ids of all known replicas.
     pub fn ids(&self) -> &IdTable {
         &self.state.ids
     }
@@ -505,7 +499,7 @@ impl Quorum {
 }
 
 fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing) -> RawNode<Store> {
-    let ids = |key| opened.state.ids.find(key).expect("every voter has a number");
+    let ids = |key| opened.state.ids.find(key).expect("every voter has a raft id");
     let voters = opened.voters.keys().map(ids).collect();
     let hard_state = HardState {
         term: opened.state.term,
@@ -518,8 +512,7 @@ fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing)
         id: own.to_wire(),
         election_tick: timing.follower_ticks,
         heartbeat_tick: HEARTBEAT_TICKS,
-        // A range of one tick, because raft would draw from its own random number generator
-        // otherwise.
+        // A one-tick range, so that raft's own random number generator has no effect.
         min_election_tick: timing.fire_ticks,
         max_election_tick: timing.fire_ticks + 1,
         applied: opened.applied.index,
@@ -531,5 +524,5 @@ fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing)
         ..Config::default()
     };
     RawNode::new(&raft_config, store, &logger(config.logger.clone()))
-        .expect("fire_ticks, follower_ticks and HEARTBEAT_TICKS descend")
+        .expect("election_trigger_ticks >= follower_ticks > HEARTBEAT_TICKS")
 }

@@ -1,10 +1,10 @@
-//! The file `quorum-state`: Kafka's record of the last election, written for Kafka's tools and for
-//! a Java node that opens the directory.
+//! The `quorum-state` file: Kafka's record of the last election, written for Kafka's tools and for a Java node that
+//! opens the directory.
 //!
-//! One line of JSON, as Kafka's `FileQuorumStateStore` writes it. Ottla's own state is in another
-//! file ([`crate::StateFile`]). `quorum-state` is written after that one and before the first
-//! append of an epoch, because a Java node that does not know of an epoch could lead it a second
-//! time. If its epoch is newer than Ottla's, a Java node has written to the directory since.
+//! It is one line of JSON, as Kafka's `FileQuorumStateStore` writes it. Ottla's own state is in a separate file
+//! ([`crate::StateFile`]). `quorum-state` is written after that file and before the first append of an epoch, because a
+//! Java node that is unaware of an epoch could become its leader a second time. If the epoch in `quorum-state` is newer
+//! than Ottla's, a Java node has written to the directory in the meantime.
 
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId};
 use serde_json::Value;
@@ -29,22 +29,22 @@ pub struct QuorumState {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum QuorumStateError {
-    /// It is not a JSON object.
-    #[error("quorum-state is not JSON")]
+    /// The file is not a JSON object.
+    #[error("quorum-state is not valid JSON")]
     Json(#[from] serde_json::Error),
-    /// Its version is unknown, also to Kafka 4.3.
-    #[error("quorum-state has data_version {0}, known are 0 and 1")]
+    /// The file's version is unknown, to Kafka 4.3 as well.
+    #[error("quorum-state has unsupported data_version {0}; supported versions are 0 and 1")]
     Version(i64),
-    /// A field is missing or has another type.
+    /// A field is missing or has the wrong type.
     #[error("quorum-state lacks a valid {0}")]
     Field(&'static str),
 }
 
 impl QuorumState {
-    /// Reads the file.
+    /// Parses the file.
     ///
     /// # Errors
-    /// It does not have Kafka's format.
+    /// The file is not in Kafka's format.
     pub fn parse(text: &[u8]) -> Result<Self, QuorumStateError> {
         let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
         let json: Value = serde_json::from_slice(line)?;
@@ -67,8 +67,7 @@ impl QuorumState {
         Ok(Self { epoch, leader, voted, voters })
     }
 
-    /// The file's content, in the version that belongs to `kraft.version`. Like Kafka's, it has no
-    /// newline.
+    /// Renders the file in the version that corresponds to `kraft.version`. As in Kafka, there is no trailing newline.
     pub fn render(&self, version: KRaftVersion) -> String {
         let leader = NodeId::option_to_wire(self.leader);
         let epoch = self.epoch.to_wire();
@@ -141,10 +140,13 @@ mod tests {
     #[test]
     fn anything_else_is_refused_by_name() {
         let refused = |text: &str| QuorumState::parse(text.as_bytes()).unwrap_err().to_string();
-        assert_eq!(refused("{"), "quorum-state is not JSON");
+        assert_eq!(refused("{"), "quorum-state is not valid JSON");
         assert_eq!(refused("{}"), "quorum-state lacks a valid data_version");
         let later = STATIC.replace("\"data_version\":0", "\"data_version\":2");
-        assert_eq!(refused(&later), "quorum-state has data_version 2, known are 0 and 1");
+        assert_eq!(
+            refused(&later),
+            "quorum-state has unsupported data_version 2; supported versions are 0 and 1"
+        );
         let odd = STATIC.replace("\"leaderEpoch\":1", "\"leaderEpoch\":\"1\"");
         assert_eq!(refused(&odd), "quorum-state lacks a valid leaderEpoch");
     }

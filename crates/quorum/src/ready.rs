@@ -1,8 +1,8 @@
-//! Turns raft's `Ready` into writes, messages and appends, in an order that survives a crash.
+//! Turns raft's `Ready` into writes, messages and appends, in a crash-safe order.
 //!
-//! At most one set of writes is in progress; later entries join the next one, so that many
-//! proposals share one sync. Raft runs in its asynchronous mode: a follower's messages wait for the
-//! writes they acknowledge, a leader's need not.
+//! At most one set of writes is in progress; later entries join the next set, so that many proposals share one sync.
+//! Raft runs in asynchronous mode: a follower's messages wait for the writes that they acknowledge, but a leader's need
+//! not.
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Ready, SnapshotStatus};
@@ -25,12 +25,12 @@ pub(crate) struct InFlight {
     pub(crate) ready: Option<u64>,
     /// Index of the snapshot that is being installed, if any.
     pub(crate) installs: Option<u64>,
-    /// Messages that acknowledge these writes, sent when they are done.
+    /// Messages that acknowledge these writes; they are sent once the writes complete.
     pub(crate) held: Vec<Message>,
 }
 
 impl Quorum {
-    /// Handles the next `Ready` of raft; returns whether there was one.
+    /// Handles raft's next `Ready`; returns whether there was one.
     pub(crate) fn advance(&mut self) -> bool {
         if self.in_flight.is_some() {
             return false;
@@ -49,7 +49,7 @@ impl Quorum {
         if let Some(hard_state) = ready.hs() {
             let vote = RaftId::from_wire(hard_state.vote);
             if (self.state.term, self.state.vote) != (hard_state.term, vote) {
-                assert!(self.state.term <= hard_state.term, "a term only grows");
+                assert!(self.state.term <= hard_state.term, "the term must not decrease");
                 self.state.term = hard_state.term;
                 self.state.vote = vote;
                 self.dirty.state = true;
@@ -70,10 +70,9 @@ impl Quorum {
         true
     }
 
-    // The order of the writes matters. Ottla's state file is first, because a newer `quorum-state`
-    // would look like a Java node's. `quorum-state` is written before any entry of its epoch can
-    // reach the metadata log. A new write-ahead log comes after the state file that makes the old
-    // one void or unnecessary.
+    // The write order matters. Ottla's state file comes first, because a newer `quorum-state` would look as if a Java
+    // node had written it. `quorum-state` is written before any entry of its epoch can reach the metadata log. A new
+    // write-ahead log is written after the state file that makes the old log obsolete or unnecessary.
     fn write(&mut self, ready: Option<u64>, held: Vec<Message>, entries: &[LogEntry]) {
         let mut writes = Vec::new();
         if std::mem::take(&mut self.dirty.state) {
@@ -86,8 +85,7 @@ impl Quorum {
         }
         if std::mem::take(&mut self.dirty.wal) {
             let all: Vec<LogEntry> = self.raw.store().entries().cloned().collect();
-            // Writes are counted from one in each file, so that a reader knows the number of a
-            // damaged write.
+            // Writes are numbered from 1 in each file, so that a reader can infer the number of a corrupt write.
             self.last_write = u64::from(!all.is_empty());
             let body = encode_wal_write(self.last_write, &all);
             self.wal_bytes = body.len();
@@ -114,8 +112,8 @@ impl Quorum {
 
     fn changed_quorum_state(&self) -> Option<QuorumState> {
         let raft = &self.raw.raft;
-        // While an epoch has no leader, the metadata log has no batch of it; and a vote should not
-        // wait for another file.
+        // While an epoch has no leader, the metadata log has no batch from it, and a vote should not wait for a second
+        // file write.
         if self.state.term == 0 || raft.leader_id == 0 {
             return None;
         }
@@ -130,12 +128,12 @@ impl Quorum {
         (self.quorum_state.as_ref() != Some(&current)).then_some(current)
     }
 
-    // Gives offsets to the entries that raft wants to write.
+    // Assigns offsets to the entries that raft wants to write.
     fn place(&mut self, entries: Vec<Entry>) -> Vec<LogEntry> {
         let mut placed = Vec::with_capacity(entries.len());
         for entry in entries {
             let store = self.raw.mut_store();
-            let base = store.end_at(entry.index - 1).expect("entries follow one another");
+            let base = store.end_at(entry.index - 1).expect("entries are consecutive");
             // The entry was checked when it was proposed or received, so a failure here is a bug.
             let entry = LogEntry::from_raft(&entry, base).expect("entries were checked");
             store.place(entry.clone());
@@ -159,10 +157,13 @@ impl Quorum {
 
     fn append(&mut self, entry: &LogEntry) {
         // The leader that proposed the batch has assigned its offset.
-        assert_eq!(entry.base, self.log_end, "a committed batch does not continue the log");
+        assert_eq!(
+            entry.base, self.log_end,
+            "a committed batch does not start at the log end offset"
+        );
         self.log_end = entry.end;
         let parsed = ottla_record::Batch::parse(entry.batch.clone());
-        let batch = parsed.expect("the batch was checked when it was placed");
+        let batch = parsed.expect("the batch was checked when its offsets were assigned");
         let control = batch.header().attributes.is_control();
         self.outputs.push_back(Output::Append(Committed {
             base: entry.base,
@@ -175,7 +176,7 @@ impl Quorum {
             return;
         }
         let before = (self.control.kraft_version, self.control.voters.clone());
-        // Control records were checked when they were received, so these can be read.
+        // Control records were validated on receipt, so parsing cannot fail.
         self.control.observe(&batch).expect("control records were checked");
         if before != (self.control.kraft_version, self.control.voters.clone()) {
             self.voters_changed(entry);
@@ -189,9 +190,8 @@ impl Quorum {
             self.dirty.state |= added.is_some_and(|key| self.state.ids.learn(id, key));
         }
         for key in voters.keys() {
-            // These are initial voters: their directory ids are new when a quorum becomes dynamic,
-            // and their keys are new to a voter that joins. Voters that joined later were added by
-            // entries of their own.
+            // An unknown key belongs to an initial voter: its directory id is new when the quorum becomes dynamic, and
+            // its key is new to a joining voter. Voters that joined later were added by their own entries.
             let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_number(key.node));
             self.dirty.state |= self.state.ids.learn(id, key);
         }
@@ -213,11 +213,10 @@ impl Quorum {
         }
     }
 
-    /// Notes that the metadata log is synced up to `end`, so the write-ahead log may be trimmed to
-    /// there.
+    /// Handles a sync of the metadata log up to `end`, which allows trimming the write-ahead log up to there.
     pub(crate) fn log_synced(&mut self, end: ottla_types::Offset) {
         self.syncing = false;
-        assert!(end <= self.log_end, "more was synced than appended");
+        assert!(end <= self.log_end, "the synced offset is beyond the log end offset");
         let applied = self.raw.raft.raft_log.applied;
         let store = self.raw.store();
         let synced = |entry: &&LogEntry| entry.index <= applied && entry.end <= end;
@@ -235,7 +234,7 @@ impl Quorum {
         }
     }
 
-    // Keeps the voters at the trimmed point and all later ones.
+    // Keeps the voter set at the trim point and all later sets.
     fn forget_history(&mut self) {
         let trimmed = self.state.trimmed.index;
         if let Some((&newest, _)) = self.history.range(..=trimmed).next_back() {
@@ -259,7 +258,7 @@ impl Quorum {
         }
     }
 
-    // Installs the snapshot that raft has accepted, which is complete on disk already.
+    // Installs the snapshot that raft has accepted, which is already complete on disk.
     fn install(&mut self, ready: &Ready) -> Option<SnapshotId> {
         if ready.snapshot().is_empty() {
             return None;
@@ -271,7 +270,7 @@ impl Quorum {
         let (index, term) = (metadata.index, metadata.term);
         let point = LogPoint { index, term, end: id.end, epoch: Some(id.epoch) };
         self.raw.mut_store().install(StoredSnapshot { point, id, voters });
-        assert!(self.log_end <= id.end, "a snapshot takes no committed records away");
+        assert!(self.log_end <= id.end, "a snapshot must cover all committed records");
         self.log_end = id.end;
         self.control = control;
         self.voters =
@@ -303,8 +302,8 @@ impl Quorum {
             let wire = PeerMessage::from_raft(&message, &self.config.cluster_id, own, snapshot);
             self.outputs.push_back(Output::Send { to, message: wire.encode() });
             if names_snapshot {
-                // The message may be lost, and fetching takes time. Raft continues to ask the peer
-                // for its position, and offers the snapshot again while it is needed.
+                // The message may be lost, and fetching takes time. Raft keeps probing the peer's position, and offers
+                // the snapshot again for as long as it is needed.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
             }
         }

@@ -1,9 +1,8 @@
-//! Checks peers' messages before raft sees them.
+//! Validates peer messages before raft sees them.
 //!
-//! Raft trusts its peers and panics when a message contradicts committed entries. Peers are
-//! authenticated, but a bug, a wiped disk or the log of another quorum must only lead to a refused
-//! message and a log line. A message with a snapshot is held back until the snapshot has been
-//! fetched.
+//! Raft trusts its peers and panics when a message contradicts committed entries. Peers are authenticated, but a bug, a
+//! wiped disk or another quorum's log must only cause a rejected message and a log line. A snapshot message is held
+//! back until the snapshot has been fetched.
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
@@ -19,7 +18,7 @@ use crate::quorum::Quorum;
 use crate::snapshot::SnapshotId;
 use crate::transfer::Offer;
 
-// Most peers that are remembered without an entry in the state file.
+// Maximum number of peers to remember that have no entry in the state file.
 const SEEN_MAX: usize = 64;
 
 impl Quorum {
@@ -59,11 +58,13 @@ impl Quorum {
         Ok(())
     }
 
-    // A number always belongs to the same disk.
+    // A raft id always belongs to the same disk.
     fn check_sender(&mut self, from: RaftId, sender: ReplicaKey) -> Result<(), PeerError> {
         if let Some(known) = self.state.ids.key(from) {
             if !known.matches(sender) {
-                let text = format!("{from:?} is {known}, but {sender} speaks");
+                let text = format!(
+                    "raft id {from:?} belongs to replica {known}, but the sender is {sender}"
+                );
                 return Err(PeerError::Contradiction(text));
             }
         } else if self.seen.len() < SEEN_MAX || self.seen.contains_key(&from) {
@@ -72,7 +73,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// The replica with this number, from the state file or from its messages.
+    /// The replica with this raft id, from the state file or from its messages.
     pub(crate) fn peer_key(&self, id: RaftId) -> Option<ReplicaKey> {
         self.state.ids.key(id).or_else(|| self.seen.get(&id).copied())
     }
@@ -88,14 +89,13 @@ impl Quorum {
         }
     }
 
-    // Checks that an index which a peer reports, or which is committed, exists here if the terms
-    // agree.
+    // Checks that an index that a peer has acknowledged or committed exists locally, unless the peer's term is stale.
     fn check_index(&self, term: u64, index: u64) -> Result<(), PeerError> {
         let last = self.raw.raft.raft_log.last_index();
         if term < self.raw.raft.term || index <= last {
             return Ok(());
         }
-        Err(PeerError::Contradiction(format!("entry {index} is beyond the last one, {last}")))
+        Err(PeerError::Contradiction(format!("entry {index} is beyond the last entry, {last}")))
     }
 
     fn check_entries(&self, message: &PeerMessage) -> Result<(), PeerError> {
@@ -106,8 +106,7 @@ impl Quorum {
         }
         let mut index = message.index;
         let mut term = message.log_term;
-        // End of the log before the first new entry; unknown if raft will refuse the entries
-        // anyway.
+        // End of the log before the first new entry; unknown if raft will reject the entries anyway.
         let mut end = self.end_after(message.index, message.log_term);
         for entry in &message.entries {
             if entry.index != index + 1 || entry.term < term || entry.term > message.term {
@@ -124,7 +123,7 @@ impl Quorum {
         Ok(())
     }
 
-    // Offset after an entry of raft's log, written or not.
+    // The offset after a raft log entry, whether or not the entry has been written yet.
     fn end_after(&self, index: u64, term: u64) -> Option<Offset> {
         let log = &self.raw.raft.raft_log;
         if log.unstable.snapshot.is_some() || !log.match_term(index, term) {
@@ -147,17 +146,17 @@ impl Quorum {
         }
         let log = &self.raw.raft.raft_log;
         if named.index == log.committed && !log.match_term(named.index, named.term) {
-            let text = format!("entry {} is committed in another term", named.index);
+            let text = format!("entry {} is committed with a different term", named.index);
             return Err(PeerError::Contradiction(text));
         }
         let old = message.term < self.raw.raft.term || named.index <= log.committed;
         if old || log.match_term(named.index, named.term) {
-            // Raft only answers this message and needs no snapshot.
+            // Raft only responds to this message and does not need the snapshot.
             let _ = self.raw.step(raft);
             return Ok(());
         }
-        // Raft is only told that the leader is alive. It does not answer, because the leader would
-        // offer the snapshot again at once, endlessly.
+        // Raft only learns that the leader is alive. It must not respond, because the leader would immediately offer
+        // the snapshot again, in an endless loop.
         let raft_core = &mut self.raw.raft;
         if raft.term > raft_core.term || raft_core.state != StateRole::Follower {
             raft_core.become_follower(raft.term, raft.from);
@@ -195,7 +194,7 @@ impl Quorum {
         for (raft_id, key) in named.table()?.pairs() {
             match self.state.ids.key(raft_id) {
                 Some(known) if !known.matches(key) => {
-                    let text = format!("{raft_id:?} is {known}, not {key}");
+                    let text = format!("raft id {raft_id:?} belongs to replica {known}, not {key}");
                     return Err(PeerError::Contradiction(text));
                 }
                 _ => self.dirty.state |= self.state.ids.learn(raft_id, key),
@@ -207,7 +206,7 @@ impl Quorum {
             return Ok(());
         }
         if id.end < self.log_end {
-            let text = format!("snapshot {id} lacks records before {}", self.log_end);
+            let text = format!("snapshot {id} ends before the log end offset {}", self.log_end);
             return Err(PeerError::Contradiction(text));
         }
         let _ = self.raw.step(message);
@@ -223,8 +222,7 @@ fn log_busy(quorum: &Quorum) -> bool {
     quorum.raw.raft.raft_log.unstable.snapshot.is_some()
 }
 
-// Checks control records now, because they are read again when they are applied, where an error
-// would be a bug.
+// Validates control records on receipt, because they are parsed again when applied, where an error would be a bug.
 fn check_control(entry: &LogEntry) -> Result<(), PeerError> {
     if entry.batch.is_empty() {
         return Ok(());

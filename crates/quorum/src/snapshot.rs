@@ -1,9 +1,8 @@
-//! Snapshots of the metadata log: Kafka's `.checkpoint` files, as functions on bytes.
+//! Metadata log snapshots: encodes and decodes Kafka's `.checkpoint` files, without I/O.
 //!
-//! A snapshot is a sequence of batches with offsets from 0 on: first a control batch with the
-//! SnapshotHeader (and, at kraft.version 1, KRaftVersion and KRaftVoters), then the records, and
-//! last a control batch with the SnapshotFooter. The records are not interpreted here. Sources:
-//! KIP-630, Kafka's `RecordsSnapshotWriter`.
+//! A snapshot is a sequence of batches with offsets starting at 0: a control batch with the SnapshotHeader (and, at
+//! kraft.version 1, KRaftVersion and KRaftVoters), then the records, and finally a control batch with the
+//! SnapshotFooter. The records are not interpreted here. Sources: KIP-630, Kafka's `RecordsSnapshotWriter`.
 
 use std::fmt;
 
@@ -14,8 +13,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
 use crate::control::{Control, ControlBatch, ControlError, ControlState};
 use crate::voters::KRaftVersion;
 
-/// Identifies a snapshot: it covers the log up to `end`, and the last batch before that is of
-/// `epoch`.
+/// Identifies a snapshot: it covers the log below `end`, and its last batch has `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
     /// Offset after the last record that is covered.
@@ -28,7 +26,7 @@ impl SnapshotId {
     /// The checkpoint written by formatting: it covers no records, but may have the initial voters.
     pub const BOOTSTRAP: Self = Self { end: Offset::ZERO, epoch: LeaderEpoch::ZERO };
 
-    /// Name of its file.
+    /// The snapshot's file name.
     pub fn file_name(self) -> String {
         format!("{self}.checkpoint")
     }
@@ -51,8 +49,7 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// Writes a snapshot. The caller of a large one removes the bytes in pieces, with
-/// [`SnapshotBuilder::take`].
+/// Encodes a snapshot. For a large snapshot, drain the bytes in chunks with [`SnapshotBuilder::take`].
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     id: SnapshotId,
@@ -79,13 +76,13 @@ impl SnapshotBuilder {
         builder
     }
 
-    /// Adds one batch of records, given by their values.
+    /// Adds one batch with these record values.
     ///
     /// # Errors
     /// The batch is too large for its format.
     ///
     /// # Panics
-    /// If there is no record.
+    /// Panics if there are no records.
     pub fn push<'a>(
         &mut self,
         values: impl IntoIterator<Item = &'a [u8]>,
@@ -99,12 +96,12 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// Number of bytes that were not taken yet.
+    /// Number of bytes that have not been taken yet.
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether all bytes so far were taken.
+    /// Whether all bytes so far have been taken.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
@@ -123,7 +120,7 @@ impl SnapshotBuilder {
     }
 
     fn push_batch(&mut self, bytes: &Bytes) {
-        let batch = Batch::parse(bytes.clone()).expect("it was just built");
+        let batch = Batch::parse(bytes.clone()).expect("the batch was just built");
         assert!(batch.header().base_offset == self.next, "snapshot offsets are consecutive");
         self.next = batch.header().next_offset();
         self.out.extend_from_slice(bytes);
@@ -145,12 +142,12 @@ pub struct Snapshot {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// A batch is damaged.
-    #[error("batch {number} of the snapshot")]
+    /// A batch is corrupt.
+    #[error("failed to read batch {number} of the snapshot")]
     Batch {
-        /// Its position, from 0.
+        /// The batch's zero-based index.
         number: usize,
-        /// What is wrong.
+        /// The cause.
         #[source]
         source: ControlError,
     },
@@ -163,10 +160,10 @@ pub enum SnapshotError {
 }
 
 impl Snapshot {
-    /// Reads a snapshot that is completely in memory.
+    /// Reads a snapshot that is entirely in memory.
     ///
     /// # Errors
-    /// It is damaged or incomplete.
+    /// The snapshot is corrupt or incomplete.
     pub fn read(id: SnapshotId, bytes: Bytes) -> Result<Self, SnapshotError> {
         let mut reader = SnapshotReader::new(id);
         let mut batches = Vec::new();
@@ -182,7 +179,7 @@ impl Snapshot {
     }
 }
 
-/// Reads a snapshot batch by batch, so that it need not be in memory as a whole.
+/// Reads a snapshot batch by batch, so that it need not fit in memory.
 #[derive(Debug)]
 pub struct SnapshotReader {
     id: SnapshotId,
@@ -191,7 +188,7 @@ pub struct SnapshotReader {
     control: ControlState,
 }
 
-/// How far a snapshot was read, with the timestamp of its header.
+/// How far the snapshot has been read, with its header's timestamp.
 #[derive(Clone, Copy, Debug)]
 enum Progress {
     Begins,
@@ -200,7 +197,7 @@ enum Progress {
 }
 
 impl SnapshotReader {
-    /// Starts to read a snapshot.
+    /// Starts reading a snapshot.
     pub fn new(id: SnapshotId) -> Self {
         let control = ControlState::default();
         Self { id, number: 0, progress: Progress::Begins, control }
@@ -209,7 +206,7 @@ impl SnapshotReader {
     /// Reads the next batch; returns it if it has metadata records.
     ///
     /// # Errors
-    /// The batch is damaged, is not expected here, or follows the footer.
+    /// The batch is corrupt, is not expected here, or follows the footer.
     pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
         let batch = Batch::parse_checked(batch.into_bytes());
         let batch = batch.map_err(|error| self.damaged(error.into()))?;
@@ -233,12 +230,12 @@ impl SnapshotReader {
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }
 
-    /// The error for a batch that cannot be parsed and so cannot be passed in.
+    /// Builds the error for a batch that the caller failed to parse and so cannot pass in.
     pub fn damaged(&self, source: ControlError) -> SnapshotError {
         SnapshotError::Batch { number: self.number, source }
     }
 
-    /// Append time of the newest record that the snapshot covers, once its header was read.
+    /// Append time of the newest record that the snapshot covers, once the header has been read.
     pub fn last_timestamp(&self) -> Option<Timestamp> {
         match self.progress {
             Progress::Begins => None,
@@ -246,7 +243,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Ends the snapshot; returns [`Snapshot::last_timestamp`] and [`Snapshot::control`].
+    /// Finishes reading; returns [`Snapshot::last_timestamp`] and [`Snapshot::control`].
     ///
     /// # Errors
     /// The snapshot is incomplete.
@@ -256,7 +253,7 @@ impl SnapshotReader {
             Progress::HasHeader(_) => return Err(SnapshotError::NoFooter),
             Progress::HasFooter(last_timestamp) => last_timestamp,
         };
-        // Voters of the bootstrap checkpoint are not in the log yet.
+        // The bootstrap checkpoint's voters are not in the log yet.
         self.control.in_log &= self.id != SnapshotId::BOOTSTRAP;
         Ok((last_timestamp, self.control))
     }
@@ -335,7 +332,7 @@ mod tests {
     fn an_unfinished_snapshot_is_refused_at_every_length() {
         let whole = snapshot(&dynamic());
         for cut in 0..whole.len() {
-            assert!(Snapshot::read(id(), whole.slice(..cut)).is_err(), "cut at {cut}");
+            assert!(Snapshot::read(id(), whole.slice(..cut)).is_err(), "truncated at {cut}");
         }
         let headless =
             whole.slice(Batches::new(whole.clone()).next().unwrap().unwrap().bytes().len()..);

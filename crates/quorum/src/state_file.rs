@@ -1,7 +1,7 @@
-//! The file `ottla-quorum.state`: raft's hard state, and the start of the write-ahead log.
+//! The `ottla-quorum.state` file: raft's hard state, and the start of the write-ahead log.
 //!
-//! The file is small and always replaced as a whole: written under a temporary name, synced,
-//! renamed, directory synced. `docs/formats/quorum.md` shows the layout. This file does no I/O.
+//! The file is small and always replaced atomically: write a temporary file, sync, rename, sync the directory.
+//! `docs/formats/quorum.md` shows the layout. This module does no I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};
@@ -17,30 +17,30 @@ const MAX_REPLICAS: u32 = 100_000;
 /// A committed position in both logs: the last entry that was trimmed from the write-ahead log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPoint {
-    /// Raft index of the entry; 0 if there never was one.
+    /// Raft index of the entry; 0 if nothing has been trimmed.
     pub index: u64,
-    /// Its term.
+    /// Term of the entry.
     pub term: u64,
-    /// End of the metadata log after this entry.
+    /// The metadata log's end offset after this entry.
     pub end: Offset,
-    /// Epoch of the last batch up to there; `None` if there is none.
+    /// Epoch of the last batch up to this entry; `None` if there is none.
     pub epoch: Option<LeaderEpoch>,
 }
 
 /// Content of `ottla-quorum.state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateFile {
-    /// Number of the valid write-ahead log; older ones are void.
+    /// Generation of the current write-ahead log; older generations are obsolete.
     pub generation: u64,
     /// Raft's current term.
     pub term: u64,
     /// The replica that this node voted for in this term.
     pub vote: Option<RaftId>,
-    /// This node's own number.
+    /// This node's raft id.
     pub own: Option<RaftId>,
-    /// The entry before the first one of the write-ahead log.
+    /// The entry that precedes the write-ahead log's first entry.
     pub trimmed: LogPoint,
-    /// Numbers of all replicas.
+    /// Raft ids of all replicas.
     pub ids: IdTable,
 }
 
@@ -49,15 +49,15 @@ pub struct StateFile {
 #[non_exhaustive]
 pub enum StateFileError {
     /// The checksum is wrong.
-    #[error("ottla-quorum.state is damaged")]
+    #[error("ottla-quorum.state is corrupt")]
     Damaged,
     /// The magic bytes or the format number are unknown.
     #[error("ottla-quorum.state has an unknown format")]
     Format,
-    /// A field cannot be read.
+    /// A field failed to decode.
     #[error("ottla-quorum.state")]
     Field(#[from] DecodeError),
-    /// A newer release has written the file, in this version of the format.
+    /// A newer release wrote the file, in this format version.
     #[error(
         "ottla-quorum.state has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
     )]
@@ -92,7 +92,7 @@ impl StateFile {
     /// Decodes the file.
     ///
     /// # Errors
-    /// The file is damaged, or of a later format.
+    /// The file is corrupt, or has a newer format.
     pub fn decode(bytes: &Bytes) -> Result<Self, StateFileError> {
         let split = bytes.len().checked_sub(CRC_LEN).ok_or(StateFileError::Damaged)?;
         let (body, crc) = (bytes.slice(..split), bytes.slice(split..));
@@ -167,8 +167,8 @@ mod tests {
         for at in 0..whole.len() {
             let mut flipped = whole.to_vec();
             flipped[at] ^= 1;
-            assert!(StateFile::decode(&flipped.into()).is_err(), "flip at {at}");
-            assert!(StateFile::decode(&whole.slice(..at)).is_err(), "cut at {at}");
+            assert!(StateFile::decode(&flipped.into()).is_err(), "bit flip at {at}");
+            assert!(StateFile::decode(&whole.slice(..at)).is_err(), "truncated at {at}");
         }
     }
 }

@@ -1,10 +1,8 @@
-//! Raft's view of the log: entries that are not trimmed yet, their offsets, and the newest
-//! snapshot.
+//! Raft's view of the log: the untrimmed entries, their offsets, and the newest snapshot.
 //!
-//! It is a copy of the write-ahead log in memory. Entries are added when they are passed on for
-//! writing, as raft's asynchronous mode expects; raft itself tracks which are on disk.
-//! [`Storage::snapshot`] never blocks: if there is no suitable snapshot, it returns an error and
-//! notes that one is needed.
+//! This is an in-memory copy of the write-ahead log. Entries are added when they are submitted for writing, as raft's
+//! asynchronous mode expects; raft itself tracks which are on disk. [`Storage::snapshot`] never blocks: if there is no
+//! suitable snapshot, it returns an error and flags that one is needed.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,10 +50,10 @@ impl Store {
     }
 
     pub(crate) fn last_index(&self) -> u64 {
-        self.trimmed.index + u64::try_from(self.entries.len()).expect("it fits in memory")
+        self.trimmed.index + u64::try_from(self.entries.len()).expect("the entry count fits in u64")
     }
 
-    /// End of the log after its last entry, committed or not.
+    /// The log end offset after the last entry, committed or not.
     pub(crate) fn end(&self) -> Offset {
         self.entries.back().map_or(self.trimmed.end, |entry| entry.end)
     }
@@ -65,7 +63,7 @@ impl Store {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// End of the log after an entry; `None` if the entry is unknown.
+    /// The log end offset after an entry; `None` if the entry is unknown.
     pub(crate) fn end_at(&self, index: u64) -> Option<Offset> {
         if index == self.trimmed.index {
             return Some(self.trimmed.end);
@@ -77,14 +75,14 @@ impl Store {
         self.entries.iter()
     }
 
-    /// Adds an entry after its predecessor; it replaces the entry at its index and all later ones.
+    /// Appends an entry after its predecessor, replacing any entries at or after its index.
     pub(crate) fn place(&mut self, entry: LogEntry) {
-        assert!(entry.index > self.trimmed.index, "a trimmed entry comes again");
+        assert!(entry.index > self.trimmed.index, "the entry was already trimmed");
         while self.last_index() >= entry.index {
             self.entries.pop_back();
         }
-        assert!(entry.index == self.last_index() + 1, "a gap in the entries");
-        assert!(entry.base == self.end(), "a gap in the offsets");
+        assert!(entry.index == self.last_index() + 1, "entry indexes have a gap");
+        assert!(entry.base == self.end(), "entry offsets have a gap");
         self.entries.push_back(entry);
     }
 
@@ -123,15 +121,18 @@ impl Store {
         }
     }
 
-    /// Continues after an installed snapshot.
+    /// Resets the log to the end of an installed snapshot.
     pub(crate) fn install(&mut self, snapshot: StoredSnapshot) {
-        assert!(snapshot.point.index > self.trimmed.index, "an old snapshot is installed");
+        assert!(
+            snapshot.point.index > self.trimmed.index,
+            "the snapshot to install is not newer than the trim point"
+        );
         self.entries.clear();
         self.trimmed = snapshot.point;
         self.snapshot = Some(snapshot);
     }
 
-    /// Notes a snapshot that this node wrote; returns whether raft can use it.
+    /// Registers a locally written snapshot; returns whether raft can use it.
     pub(crate) fn note_snapshot(&mut self, snapshot: StoredSnapshot) -> bool {
         let usable = snapshot.point.index >= self.trimmed.index && snapshot.point.index > 0;
         let newer = self.snapshot.as_ref().is_none_or(|old| old.point.index < snapshot.point.index);
@@ -147,7 +148,7 @@ impl Store {
         stored.map(|stored| stored.id)
     }
 
-    /// Whether a peer needs a snapshot that does not exist; resets the note.
+    /// Whether a peer needs a snapshot that does not exist; clears the flag.
     pub(crate) fn take_snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.swap(false, Ordering::Relaxed)
     }
@@ -170,13 +171,13 @@ impl Storage for Store {
         if low <= self.trimmed.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        assert!(high <= self.last_index() + 1, "raft asks beyond the log");
+        assert!(high <= self.last_index() + 1, "raft requested entries beyond the end of the log");
         let limit = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0_u64;
         let wanted = (low..high).map_while(|index| {
             let entry = self.entry(index)?;
             let first = size == 0;
-            size += u64::try_from(entry.batch.len()).expect("it fits in memory") + 32;
+            size += u64::try_from(entry.batch.len()).expect("the batch length fits in u64") + 32;
             (first || size <= limit).then(|| entry.to_raft())
         });
         Ok(wanted.collect())
@@ -208,7 +209,7 @@ impl Storage for Store {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         };
         let voters: Vec<u64> = stored.voters.iter().map(|id| id.to_wire()).collect();
-        // Raft refuses a snapshot whose members do not include the receiver.
+        // Raft rejects a snapshot whose members do not include the receiver.
         let receiver = (!voters.contains(&to)).then_some(to);
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();

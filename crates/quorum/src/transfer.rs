@@ -12,11 +12,11 @@ use crate::control::ControlState;
 use crate::peer::PeerSnapshot;
 use crate::snapshot::SnapshotId;
 
-/// Where the transfer is.
+/// The state of the snapshot transfer.
 #[derive(Debug, Default)]
 pub(crate) struct Transfer(State);
 
-/// The leader's message that names a snapshot, for raft and as it came.
+/// The leader's snapshot offer: the raft message, and the snapshot description as received.
 #[derive(Debug)]
 pub(crate) struct Offer {
     pub(crate) message: Message,
@@ -27,16 +27,16 @@ pub(crate) struct Offer {
 enum State {
     #[default]
     None,
-    /// The host fetches it.
+    /// The caller is fetching the snapshot.
     Fetching(SnapshotId, Box<Offer>),
-    /// It is complete on disk. Raft has not accepted it: the offer may have become stale.
+    /// The snapshot is complete on disk. Raft has not accepted it; the offer may have become stale.
     Fetched(SnapshotId, ControlState),
-    /// Raft has accepted it, and this node has not replaced its log yet.
+    /// Raft has accepted the snapshot, and this node has not replaced its log yet.
     Installing(SnapshotId, ControlState),
 }
 
 impl Transfer {
-    /// Notes the leader's newest offer. Returns whether the host must begin to fetch the snapshot.
+    /// Records the leader's latest offer. Returns whether the caller must start fetching the snapshot.
     pub(crate) fn offer(&mut self, id: SnapshotId, offer: Offer) -> bool {
         let known = matches!(&self.0, State::Fetching(wanted, _) if *wanted == id);
         self.0 = State::Fetching(id, Box::new(offer));
@@ -48,7 +48,7 @@ impl Transfer {
         matches!(&self.0, State::Fetched(have, _) if *have == id)
     }
 
-    /// Notes that the host has fetched a snapshot; returns the offer if it is the wanted one.
+    /// Marks a snapshot as fetched; returns the offer if it is the snapshot that was requested.
     pub(crate) fn complete(&mut self, id: SnapshotId, control: ControlState) -> Option<Offer> {
         match std::mem::take(&mut self.0) {
             State::Fetching(wanted, offer) if wanted == id => {
@@ -59,7 +59,7 @@ impl Transfer {
                 self.0 = State::Fetched(id, control);
                 None
             }
-            // The leader has offered another one since.
+            // The leader has since offered a different snapshot.
             busy @ (State::Fetching(..) | State::Installing(..)) => {
                 self.0 = busy;
                 None
@@ -67,18 +67,20 @@ impl Transfer {
         }
     }
 
-    /// Notes that the host could not fetch a snapshot.
+    /// Handles a failed snapshot fetch.
     pub(crate) fn fail(&mut self, id: SnapshotId) {
         if matches!(&self.0, State::Fetching(wanted, _) if *wanted == id) {
             self.0 = State::None;
         }
     }
 
-    /// Notes that raft has accepted a snapshot.
+    /// Marks a snapshot as accepted by raft.
     pub(crate) fn install(&mut self, id: SnapshotId) {
         match std::mem::take(&mut self.0) {
             State::Fetched(have, control) if have == id => self.0 = State::Installing(id, control),
-            other => unreachable!("raft accepts only what was fetched, not {id} in {other:?}"),
+            other => unreachable!(
+                "raft accepted snapshot {id}, which was not fetched; the state is {other:?}"
+            ),
         }
     }
 
@@ -86,7 +88,7 @@ impl Transfer {
     pub(crate) fn finish(&mut self) -> (SnapshotId, ControlState) {
         match std::mem::take(&mut self.0) {
             State::Installing(id, control) => (id, control),
-            other => unreachable!("raft installs what it has accepted, not {other:?}"),
+            other => unreachable!("no snapshot is being installed; the state is {other:?}"),
         }
     }
 }

@@ -1,9 +1,8 @@
-//! Voter sets: the voters with their endpoints.
+//! Voter sets: the voters and their endpoints.
 //!
-//! A set comes from `controller.quorum.voters` (static, kraft.version 0) or from the newest
-//! KRaftVoters record in the snapshot or the log (dynamic, kraft.version 1, KIP-853). Each node id
-//! is in it at most once, so to replace a voter's disk the old voter is removed and the new one
-//! added.
+//! A set comes from `controller.quorum.voters` (static, kraft.version 0) or from the newest KRaftVoters record in the
+//! snapshot or the log (dynamic, kraft.version 1, KIP-853). A node id occurs at most once, so replacing a voter's disk
+//! means removing the old voter and adding the new one.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +71,7 @@ impl Voter {
     }
 }
 
-/// The voters of one moment, by node id.
+/// The voters at one point in time, by node id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet {
     voters: BTreeMap<NodeId, Voter>,
@@ -132,7 +131,7 @@ impl VoterSet {
         Some(Self { voters })
     }
 
-    /// The set with new endpoints and versions of a voter; `None` if the replica is not a voter.
+    /// The set with a voter's endpoints and versions updated; `None` if the replica is not a voter.
     pub fn updated(&self, voter: Voter) -> Option<Self> {
         let mut voters = self.voters.clone();
         self.is_voter(voter.key).then(|| voters.insert(voter.key.node, voter))?;

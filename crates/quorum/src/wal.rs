@@ -1,9 +1,8 @@
-//! The write-ahead log `ottla-quorum.wal`: encoding and recovery, as functions on bytes.
+//! The write-ahead log `ottla-quorum.wal`: encoding and recovery.
 //!
-//! It holds the entries that are not committed yet, which the metadata log does not have.
-//! `docs/formats/quorum.md` shows the layout. A record with a lower index than the one before
-//! replaces the entry at its index and all later ones, so the file is only ever appended to. This
-//! file does no I/O.
+//! It holds the uncommitted entries, which the metadata log does not have. `docs/formats/quorum.md` shows the layout. A
+//! record with a lower index than its predecessor replaces the entry at that index and all later entries, so the file
+//! is append-only. This module does no I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};
@@ -24,14 +23,14 @@ const KIND_BATCH: i8 = 1;
 const KIND_ADD: i8 = 2;
 const KIND_REMOVE: i8 = 3;
 
-/// Content of a write-ahead log, after a crash or not.
+/// The recovered content of a write-ahead log.
 #[derive(Debug, Default)]
 pub struct WalContents {
-    /// Number of this log; it is void if the state file has a higher one.
+    /// Generation of this log; the log is obsolete if the state file has a higher generation.
     pub generation: u64,
-    /// Its entries, by index, without gaps.
+    /// The entries, in index order, without gaps.
     pub entries: Vec<LogEntry>,
-    /// Number of the last complete write.
+    /// Sequence number of the last complete write.
     pub last_write: u64,
     /// Length of the valid part, in bytes.
     pub valid_len: usize,
@@ -43,36 +42,36 @@ pub struct WalContents {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WalError {
-    /// The first bytes are not those of a write-ahead log of this format.
+    /// The file does not start with a valid header of this format.
     #[error("ottla-quorum.wal has no valid header")]
     Header,
-    /// A record is damaged although a later write is complete. The damaged one was therefore
-    /// synced, and the disk has lost acknowledged data.
-    #[error("ottla-quorum.wal is damaged at byte {at}, before a later complete record")]
+    /// A record is corrupt although a later write is complete. The corrupt record must therefore have been synced, so
+    /// the disk has lost acknowledged data.
+    #[error("ottla-quorum.wal is corrupt at byte {at}, before a later complete record")]
     Damaged {
-        /// Position of the damaged record.
+        /// Position of the corrupt record.
         at: usize,
     },
-    /// A record is intact but does not follow the one before.
+    /// A record is intact but does not follow its predecessor.
     #[error("ottla-quorum.wal: entry {index} at byte {at} does not follow entry {last}")]
     Gap {
         /// Position of the record.
         at: usize,
-        /// Its index.
+        /// The record's index.
         index: u64,
-        /// Index before it.
+        /// The previous record's index.
         last: u64,
     },
     /// A record is intact but its batch is not.
-    #[error("ottla-quorum.wal at byte {at}")]
+    #[error("ottla-quorum.wal has an invalid entry at byte {at}")]
     Entry {
         /// Position of the record.
         at: usize,
-        /// What is wrong.
+        /// The cause.
         #[source]
         source: EntryError,
     },
-    /// A newer release has written the file, in this version of the format.
+    /// A newer release wrote the file, in this format version.
     #[error(
         "ottla-quorum.wal has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
     )]
@@ -89,7 +88,7 @@ pub(crate) fn encode_wal_header(generation: u64) -> Bytes {
     out.freeze()
 }
 
-/// Encodes entries that are written and synced together; `write` is the number of the write.
+/// Encodes entries that are written and synced together; `write` is the write's sequence number.
 pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
     let payload: usize = entries.iter().map(|entry| entry.batch.len()).sum();
     let fixed = PREFIX_LEN + FIXED_LEN + size_of::<u64>();
@@ -98,7 +97,9 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         let start = out.len();
         out.put_bytes(0, PREFIX_LEN);
         out.put_u64(write);
-        out.put_u32(u32::try_from(entries.len() - 1 - at).expect("one write is not that large"));
+        out.put_u32(
+            u32::try_from(entries.len() - 1 - at).expect("a write has fewer than 2^32 entries"),
+        );
         out.put_u64(entry.index);
         out.put_u64(entry.term);
         out.put_u64(entry.base.0);
@@ -111,7 +112,7 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         out.put_i8(kind);
         out.put_u64(id);
         out.put_slice(&entry.batch);
-        let record = out.get_mut(start..).expect("it was just written");
+        let record = out.get_mut(start..).expect("the record was just written");
         let (prefix, body) = record.split_at_mut(PREFIX_LEN);
         let len = u32::try_from(body.len()).expect("a batch is smaller than 2 GiB");
         let (len_at, crc_at) = prefix.split_at_mut(4);
@@ -121,13 +122,13 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
     out.freeze()
 }
 
-/// Reads a write-ahead log as a crash may have left it.
+/// Reads a write-ahead log, possibly after a crash.
 ///
-/// A damaged or incomplete tail is removed if it can belong to the last write, which was not
-/// acknowledged; if a later write is complete, the damage is an error.
+/// A corrupt or incomplete tail is dropped if it can belong to the last write, which was never acknowledged. If a later
+/// write is complete, the corruption is an error.
 ///
 /// # Errors
-/// The file is damaged, or not a write-ahead log.
+/// The file is corrupt, or not a write-ahead log.
 pub fn read_wal(bytes: &Bytes) -> Result<WalContents, WalError> {
     let generation = read_header(bytes)?;
     Ok(WalContents { generation, ..read_writes(bytes, WAL_HEADER_LEN)? })
@@ -136,7 +137,7 @@ pub fn read_wal(bytes: &Bytes) -> Result<WalContents, WalError> {
 /// Reads the bytes of one append to a write-ahead log: records without a header.
 ///
 /// # Errors
-/// As [`read_wal`].
+/// Same as [`read_wal`].
 pub fn read_wal_append(bytes: &Bytes) -> Result<WalContents, WalError> {
     read_writes(bytes, 0)
 }
@@ -144,7 +145,7 @@ pub fn read_wal_append(bytes: &Bytes) -> Result<WalContents, WalError> {
 fn read_writes(bytes: &Bytes, start: usize) -> Result<WalContents, WalError> {
     let mut contents = WalContents::default();
     let mut at = start;
-    // Number of records that the last write still lacks.
+    // Number of records still missing from the last write.
     let mut left = 0;
     while at < bytes.len() {
         let Some(record) = read_record(bytes, at) else {
@@ -223,7 +224,7 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
     Ok(Some(WalRecord { len, write, left, index, term, base, kind, batch }))
 }
 
-// Whether a complete record of a write after `synced` begins here.
+// Whether a complete record from a write later than `synced` starts at `at`.
 fn is_later(bytes: &Bytes, at: usize, synced: u64) -> bool {
     read_record(bytes, at).is_some_and(|record| record.write > synced)
 }
@@ -307,12 +308,12 @@ mod tests {
         let before = "generation 5, 8@1 10..10, 9@1 10..12, 10@1 12..13, write 2";
         assert_eq!(show(&synced), before);
         for cut in synced.len() + 1..whole.len() {
-            assert_eq!(show(&whole[..cut]), format!("{before}, torn"), "cut at {cut}");
+            assert_eq!(show(&whole[..cut]), format!("{before}, torn"), "truncated at {cut}");
         }
         for at in synced.len()..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 0x10;
-            assert_eq!(show(&flipped), format!("{before}, torn"), "flip at {at}");
+            assert_eq!(show(&flipped), format!("{before}, torn"), "bit flip at {at}");
         }
     }
 
@@ -323,7 +324,7 @@ mod tests {
         for at in WAL_HEADER_LEN..synced.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 0x10;
-            assert!(show(&flipped).contains("is damaged at byte"), "flip at {at}");
+            assert!(show(&flipped).contains("is corrupt at byte"), "bit flip at {at}");
         }
         let mut flipped = whole;
         flipped[3] ^= 1;

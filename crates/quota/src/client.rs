@@ -1,7 +1,7 @@
-//! What a client has done of late, and how long it waits for it.
+//! Measures a client's recent usage and computes its throttle time.
 //!
-//! Source: Kafka's `Rate`, `TokenBucket` and `QuotaUtils`. A client is never refused bytes or time: it has its answer, and
-//! then it is not heard for as long as brings its rate back to the limit (KIP-219).
+//! Based on Kafka's `Rate`, `TokenBucket` and `QuotaUtils`. Byte and request time quotas never reject a request: the
+//! client gets its response and is then muted for as long as it takes its rate to fall back to the limit (KIP-219).
 
 use std::time::Duration;
 
@@ -9,32 +9,32 @@ use ottla_types::MonoTime;
 
 use crate::samples::{Samples, Window};
 
-/// How much a client did in the last samples.
+/// A client's usage over the most recent samples.
 #[derive(Clone, Debug, Default)]
 pub struct ClientRate {
     samples: Samples<f64>,
 }
 
 impl ClientRate {
-    /// Notes an amount; a negative one takes back what was noted.
+    /// Records an amount; a negative amount reverses an earlier recording.
     pub fn record(&mut self, amount: f64, window: &Window, now: MonoTime) {
         self.samples.add(amount, window, now);
     }
 
-    /// Amount a second.
+    /// The rate per second.
     pub fn rate(&mut self, window: &Window, now: MonoTime) -> f64 {
         let elapsed = self.elapsed(window, now);
         self.samples.sums().sum::<f64>() / elapsed.as_secs_f64()
     }
 
-    /// How long nothing may follow for the rate to come down to the limit.
+    /// How long the client must be throttled for its rate to fall to `limit`.
     pub fn throttle_time(&mut self, limit: f64, window: &Window, now: MonoTime) -> Duration {
         let excess = self.rate(window, now) / limit - 1.0;
         millis(excess * self.elapsed(window, now).as_secs_f64())
     }
 
-    /// The time that counts: all samples but the last are taken for whole, so that a client may begin with as much as it
-    /// would have had in them.
+    /// The duration over which the rate is measured. All samples but the current one are treated as complete, so a new
+    /// client may burst by their combined allowance.
     fn elapsed(&mut self, window: &Window, now: MonoTime) -> Duration {
         self.samples.forget(window, now);
         let began = self.samples.began().unwrap_or(now);
@@ -46,33 +46,33 @@ impl ClientRate {
     }
 }
 
-/// How much a client may still do: more comes at the rate of its limit, up to a whole window of it.
+/// A token bucket that refills at the quota limit and holds up to one full window of tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokenBucket {
-    /// What there was, and when; it begins full.
+    /// The token count and its timestamp; `None` means full.
     filled: Option<(f64, MonoTime)>,
 }
 
 impl TokenBucket {
-    /// What is left; below zero if more was taken than there was.
+    /// The available tokens; negative if the bucket is overdrawn.
     pub fn tokens(&self, limit: f64, window: &Window, now: MonoTime) -> f64 {
         let most = limit * window.length().as_secs_f64();
         let flown = |(left, at): (f64, MonoTime)| left + limit * now.since(at).as_secs_f64();
         self.filled.map_or(most, |filled| flown(filled).min(most))
     }
 
-    /// Takes some, whether they are there or not.
+    /// Takes tokens, overdrawing the bucket if necessary.
     pub fn take(&mut self, amount: f64, limit: f64, window: &Window, now: MonoTime) {
         self.filled = Some((self.tokens(limit, window, now) - amount, now));
     }
 
-    /// How long it takes until nothing is owed.
+    /// The time until the bucket is no longer overdrawn.
     pub fn throttle_time(&self, limit: f64, window: &Window, now: MonoTime) -> Duration {
         millis(-self.tokens(limit, window, now) / limit)
     }
 }
 
-/// Whole milliseconds, as they go over the wire; none for negative times.
+/// Rounds to whole milliseconds, as sent on the wire; negative times become zero.
 fn millis(seconds: f64) -> Duration {
     let rounded = (seconds * 1e3).round().clamp(0.0, f64::from(i32::MAX));
     Duration::try_from_secs_f64(rounded / 1e3).unwrap_or_default()
@@ -97,7 +97,7 @@ mod tests {
         check(5_500, 50.0, 0);
         check(5_500, 50.0, 500);
         check(9_000, 700.0, 8_000);
-        // The first sample has gone, and the rest is less than the limit.
+        // The first sample has expired, and the remaining rate is below the limit.
         check(16_000, 0.0, 0);
     }
 

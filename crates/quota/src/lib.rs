@@ -1,10 +1,11 @@
-//! How much clients may do: Kafka's quotas.
+//! Kafka's client and replication quotas.
 //!
-//! * [`QuotaTable`] has the limits of users and client ids, and finds the one that is a client's.
-//! * [`ClientRate`] and [`TokenBucket`] measure what a client has done of late, and say for how long it has to wait.
-//! * [`ReplicationQuota`] says when throttled replicas have to wait.
+//! * [`QuotaTable`] stores the limits for users and client ids, and finds the one that applies to a client.
+//! * [`ClientRate`] and [`TokenBucket`] measure a client's recent usage and compute its throttle time.
+//! * [`ReplicationQuota`] determines when throttled replicas must wait.
 //!
-//! What this crate is not: it reads no clock and delays no client; the time comes in, and waits go out.
+//! This crate reads no clock and delays no client: the caller supplies the time and enforces the returned throttle
+//! times.
 
 #![doc = include_str!("../README.md")]
 

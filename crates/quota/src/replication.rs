@@ -1,8 +1,8 @@
-//! How fast throttled replicas may be copied (KIP-73).
+//! Replication throttling (KIP-73).
 //!
-//! Source: Kafka's `ReplicationQuotaManager` and `SimpleRate`. Bytes are noted after they have gone,
-//! in samples of a fixed length; while their rate is above the limit, throttled replicas that are
-//! not in sync have to wait. Those that are in sync never do, or they would leave the ISR.
+//! Based on Kafka's `ReplicationQuotaManager` and `SimpleRate`. Bytes are recorded after they are transferred, in
+//! fixed-length samples; while the rate exceeds the limit, throttled replicas that are out of sync must wait. In-sync
+//! replicas are never throttled, because they would drop out of the ISR.
 
 use std::time::Duration;
 
@@ -10,34 +10,34 @@ use ottla_types::MonoTime;
 
 use crate::samples::{Samples, Window};
 
-/// A limit, and how the rate is measured.
+/// A rate limit and its measurement window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaRules {
-    /// Most bytes a second.
+    /// Maximum bytes per second.
     pub bytes_per_second: u64,
     /// `replication.quota.window.num` samples of `replication.quota.window.size.seconds`.
     pub window: Window,
 }
 
-/// What throttled replicas were sent, or took, of late. See the module's description.
+/// The bytes recently sent to or fetched by throttled replicas. See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationQuota {
     samples: Samples<u64>,
 }
 
 impl ReplicationQuota {
-    /// Notes bytes that have gone, within the limit or not.
+    /// Records transferred bytes, whether or not they exceed the limit.
     pub fn record(&mut self, bytes: u64, rules: &QuotaRules, now: MonoTime) {
         self.samples.add(bytes, &rules.window, now);
     }
 
-    /// Bytes a second over the samples that count.
+    /// Bytes per second over the current window.
     pub fn rate(&mut self, rules: &QuotaRules, now: MonoTime) -> f64 {
         let (sum, elapsed) = self.measure(rules, now);
         sum as f64 / elapsed.as_secs_f64()
     }
 
-    /// When to look again, if the limit is exceeded now.
+    /// If the limit is currently exceeded, the time at which to check again.
     pub fn exceeded_until(&mut self, rules: &QuotaRules, now: MonoTime) -> Option<MonoTime> {
         let (sum, elapsed) = self.measure(rules, now);
         let nanos = u128::from(sum) * 1_000_000_000;
@@ -47,15 +47,15 @@ impl ReplicationQuota {
         let began = self.samples.began()?;
         let paid = nanos.div_ceil(u128::from(rules.bytes_per_second.max(1)));
         let paid = began.after(Duration::from_nanos(u64::try_from(paid).unwrap_or(u64::MAX)));
-        // The oldest sample may stop to count before that.
+        // The oldest sample may expire before then.
         Some(paid.min(began.after(rules.window.length())))
     }
 
-    /// Bytes that count, and the time that they took.
+    /// The bytes in the current window and the time they span.
     fn measure(&mut self, rules: &QuotaRules, now: MonoTime) -> (u64, Duration) {
         self.samples.forget(&rules.window, now);
         let began = self.samples.began().unwrap_or(now);
-        // What came all at once has had a whole sample's time.
+        // A burst is spread over at least one full sample.
         (self.samples.sums().sum(), now.since(began).max(rules.window.sample_length))
     }
 }
@@ -75,7 +75,7 @@ mod tests {
         let mut quota = ReplicationQuota::default();
         assert_eq!(quota.exceeded_until(&RULES, at(5_000)), None);
         quota.record(100, &RULES, at(5_000));
-        assert_eq!(quota.exceeded_until(&RULES, at(5_000)), None, "just as much as is allowed");
+        assert_eq!(quota.exceeded_until(&RULES, at(5_000)), None, "exactly at the limit");
         quota.record(50, &RULES, at(5_900));
         assert_eq!(quota.exceeded_until(&RULES, at(5_900)), Some(at(6_500)));
         assert_eq!(quota.exceeded_until(&RULES, at(6_499)), Some(at(6_500)));

@@ -1,4 +1,4 @@
-//! Sums over the last samples of time, from which rates are made.
+//! A sliding window of per-sample sums, from which rates are computed.
 
 use std::collections::VecDeque;
 use std::ops::AddAssign;
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use ottla_types::MonoTime;
 
-/// Over which time a rate is measured: `quota.window.num` samples of `quota.window.size.seconds`.
+/// The window over which a rate is measured: `quota.window.num` samples of `quota.window.size.seconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// Samples that count, the one that is being filled included.
+    /// Number of samples, including the current one.
     pub samples: u32,
     /// Length of a sample.
     pub sample_length: Duration,
 }
 
 impl Default for Window {
-    /// Kafka's: 11 samples of a second.
+    /// Kafka's default: 11 samples of one second.
     fn default() -> Self {
         Self { samples: 11, sample_length: Duration::from_secs(1) }
     }
@@ -28,7 +28,7 @@ impl Window {
     }
 }
 
-/// When each sample began, and its sum.
+/// The start time and sum of each sample.
 #[derive(Clone, Debug)]
 pub(crate) struct Samples<T>(VecDeque<(MonoTime, T)>);
 
@@ -47,7 +47,7 @@ impl<T: AddAssign + Copy> Samples<T> {
         }
     }
 
-    /// Drops samples that no longer count.
+    /// Drops expired samples.
     pub(crate) fn forget(&mut self, window: &Window, now: MonoTime) {
         let length = window.length();
         while self.0.front().is_some_and(|(began, _)| length <= now.since(*began)) {
@@ -59,7 +59,7 @@ impl<T: AddAssign + Copy> Samples<T> {
         self.0.iter().map(|(_, sum)| *sum)
     }
 
-    /// When the oldest sample began.
+    /// The start time of the oldest sample.
     pub(crate) fn began(&self) -> Option<MonoTime> {
         self.0.front().map(|(began, _)| *began)
     }

@@ -1,28 +1,28 @@
-//! Which quota is a client's.
+//! Resolves which quota applies to a client.
 //!
-//! Source: the precedence in Kafka's `ClientQuotaManager` (KIP-55), and its names of quotas (KIP-546).
+//! Follows the precedence rules of Kafka's `ClientQuotaManager` (KIP-55) and its quota names (KIP-546).
 
 use std::collections::HashMap;
 
-/// What a quota limits.
+/// The resource that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
-    /// Bytes of Produce requests a second.
+    /// Produce request bytes per second.
     Produce,
-    /// Bytes of records sent to consumers a second.
+    /// Record bytes sent to consumers per second.
     Fetch,
-    /// Time that requests are worked on, in percent of one thread's.
+    /// Request processing time, as a percentage of one thread.
     Request,
-    /// Partitions created or deleted a second.
+    /// Partitions created or deleted per second.
     ControllerMutation,
 }
 
 impl QuotaKind {
-    /// All of them.
+    /// All quota kinds.
     pub const ALL: [Self; 4] =
         [Self::Produce, Self::Fetch, Self::Request, Self::ControllerMutation];
 
-    /// The key that it is configured by.
+    /// The config key for this quota.
     pub const fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -32,7 +32,7 @@ impl QuotaKind {
         }
     }
 
-    /// Kafka's name of it in metrics.
+    /// The name that Kafka uses for this quota in metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Produce => "Produce",
@@ -43,19 +43,19 @@ impl QuotaKind {
     }
 }
 
-/// The quota that holds for a client, and with whom it shares it: with everybody of the same user and client id, where an
-/// empty text is any.
+/// The quota that applies to a client. It is shared by all clients with the same user and client id, where an empty
+/// string matches any.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quota<'a> {
-    /// User it is for.
+    /// The user it applies to.
     pub user: &'a str,
-    /// Client id it is for.
+    /// The client id it applies to.
     pub client_id: &'a str,
-    /// Most a second, in the unit of its kind.
+    /// The limit per second, in the unit of the quota kind.
     pub limit: f64,
 }
 
-/// All quotas of a cluster.
+/// All client quotas in a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
     kinds: HashMap<QuotaKind, Levels>,
@@ -66,7 +66,7 @@ pub struct QuotaTable {
 struct Levels {
     users: HashMap<String, Clients>,
     default_user: Clients,
-    /// For client ids of any user.
+    /// Client id quotas that apply to any user.
     any_user: Clients,
 }
 
@@ -75,13 +75,13 @@ struct Levels {
 struct Clients {
     by_id: HashMap<String, f64>,
     default_id: Option<f64>,
-    /// For all client ids together.
+    /// The limit shared by all of the user's client ids.
     all: Option<f64>,
 }
 
 impl QuotaTable {
-    /// Sets a limit for a user, a client id, or a client id of a user. An inner `None` is the default, for clients without a
-    /// limit of the same sort.
+    /// Sets a limit for a user, a client id, or a (user, client id) pair. An inner `None` is the default entity, which
+    /// applies to clients without a more specific limit at that level.
     pub fn set(
         &mut self,
         kind: QuotaKind,
@@ -109,8 +109,8 @@ impl QuotaTable {
         self.kinds.is_empty()
     }
 
-    /// The quota that holds for a client: its user's go before those of its client id, and the more exact before the
-    /// less.
+    /// The quota that applies to a client. User quotas take precedence over client id quotas, and more specific quotas
+    /// over less specific ones.
     pub fn find<'a>(
         &self,
         kind: QuotaKind,
@@ -131,7 +131,7 @@ impl QuotaTable {
         Some(Quota { user: "", client_id, limit })
     }
 
-    /// The limit for those who share a quota, as [`QuotaTable::find`] has named them; none if it is gone.
+    /// The limit for the user and client id returned by [`QuotaTable::find`]; `None` if the quota has been removed.
     pub fn limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
         let levels = self.kinds.get(&kind)?;
         if user.is_empty() {
@@ -147,7 +147,7 @@ impl QuotaTable {
 }
 
 impl Clients {
-    /// A client without an id has no quota by it.
+    /// The limit for a client id. An empty client id matches no client id quota.
     fn of(&self, client_id: &str) -> Option<f64> {
         let named = || self.by_id.get(client_id).copied().or(self.default_id);
         if client_id.is_empty() { None } else { named() }
@@ -166,7 +166,8 @@ mod tests {
         }
     }
 
-    /// An entity as kafka-configs names it: `user/client`, with `*` for the default and nothing for any.
+    /// Builds a table from kafka-configs entities written as `user/client`, with `*` for the default and an empty
+    /// string for any.
     fn table(entities: &[&str]) -> QuotaTable {
         let mut table = QuotaTable::default();
         for (limit, entity) in (1..).zip(entities) {

@@ -1,4 +1,4 @@
-//! A batch in memory, and the iteration over several batches.
+//! An in-memory batch, and an iterator over consecutive batches.
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -20,7 +20,7 @@ impl Batch {
     /// Parses `bytes`, which must be exactly one batch.
     ///
     /// # Errors
-    /// As [`BatchHeader::parse`], and if bytes are missing or left over.
+    /// Fails like [`BatchHeader::parse`], or if bytes are missing or left over.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
         if header.total_len() != bytes.len() {
@@ -30,10 +30,10 @@ impl Batch {
         Ok(Self { header, bytes })
     }
 
-    /// As [`Batch::parse`], but verifies the checksum before using any field that it covers.
+    /// Like [`Batch::parse`], but verifies the checksum before using any field that it covers.
     ///
     /// # Errors
-    /// As [`Batch::parse`] and [`check_crc`].
+    /// See [`Batch::parse`] and [`check_crc`].
     pub fn parse_checked(bytes: Bytes) -> Result<Self, BatchError> {
         let needed = batch_len(&bytes)?;
         if needed != bytes.len() {
@@ -48,12 +48,12 @@ impl Batch {
         &self.header
     }
 
-    /// The whole batch.
+    /// The bytes of the entire batch.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The whole batch.
+    /// Returns the bytes of the entire batch.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
@@ -63,7 +63,7 @@ impl Batch {
         self.bytes.slice(HEADER_LEN..)
     }
 
-    /// Iterates over the records. Compressed ones are decompressed at once, within `limits`.
+    /// Iterates over the records. A compressed batch is decompressed up front, within `limits`.
     ///
     /// # Errors
     /// The codec is unknown, the data cannot be decompressed, or it exceeds the limits.
@@ -107,9 +107,8 @@ pub(crate) fn crc_of(header: &[u8; HEADER_LEN], body: &[u8]) -> u32 {
 
 /// Splits bytes into batches, without checking checksums or records.
 ///
-/// An incomplete last batch is not an error, because the response to a fetch may end in one: the
-/// iteration ends there, and [`Batches::rest`] has the remaining bytes. It also ends after an
-/// error.
+/// An incomplete last batch is not an error, because a fetch response may end with one: iteration stops there, and
+/// [`Batches::rest`] returns the remaining bytes. Iteration also stops after an error.
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
@@ -122,7 +121,7 @@ impl Batches {
         Self { rest: bytes, failed: false }
     }
 
-    /// The bytes that were not split yet.
+    /// The bytes that have not been consumed yet.
     pub fn rest(&self) -> &Bytes {
         &self.rest
     }

@@ -11,10 +11,9 @@ use crate::format::{CONTROL_BIT, HEADER_LEN, OVERHEAD, TRANSACTIONAL_BIT};
 use crate::header::{Attributes, BatchHeader, Compression, TimestampType};
 use crate::record::NewRecord;
 
-/// Collects records and builds one batch of them.
+/// Collects records and builds them into one batch.
 ///
-/// Offsets are consecutive from the base offset. The first record's timestamp becomes the base
-/// timestamp.
+/// Offsets are consecutive from the base offset. The first record's timestamp becomes the base timestamp.
 #[derive(Debug)]
 pub struct BatchBuilder {
     settings: CompressionSettings,
@@ -23,7 +22,7 @@ pub struct BatchBuilder {
     count: u32,
 }
 
-/// Room for the header and then the records, so that an uncompressed batch is built without a copy.
+/// Space for the header followed by the records, so that an uncompressed batch is built without a copy.
 #[derive(Debug)]
 struct Buffer(Vec<u8>);
 
@@ -33,7 +32,7 @@ impl BatchBuilder {
         Self::with_capacity(settings, CAPACITY_MIN)
     }
 
-    /// As [`Self::new`], with memory for a batch of so many bytes before compression.
+    /// Like [`Self::new`], with capacity for a batch of `bytes` bytes before compression.
     pub fn with_capacity(settings: impl Into<CompressionSettings>, bytes: usize) -> Self {
         let settings = settings.into();
         let header = BatchHeader {
@@ -94,7 +93,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes the records control records.
+    /// Makes the batch a control batch.
     #[must_use]
     pub fn control(mut self) -> Self {
         self.header.attributes.0 |= CONTROL_BIT;
@@ -146,7 +145,7 @@ impl BatchBuilder {
     /// # Panics
     /// If there is no record: an empty batch cannot be appended.
     pub fn build(mut self) -> Result<Bytes, BuildError> {
-        assert!(self.count > 0, "a batch needs a record");
+        assert!(self.count > 0, "a batch needs at least one record");
         if self.count > i32::MAX.unsigned_abs() {
             return Err(BuildError::TooManyRecords);
         }
@@ -179,7 +178,7 @@ impl Sink for Buffer {
         self.0.len()
     }
 
-    // A record has six of these, most of them one byte long: too short for a call of memcpy.
+    // A record has six varints, most of them one byte long: too short to be worth a memcpy call.
     fn put_base128(&mut self, mut value: u64) {
         loop {
             let [.., low] = value.to_be_bytes();

@@ -1,9 +1,8 @@
 //! Validation of a client's batch before the leader appends it.
 //!
-//! [`check_times`] checks what a broker needs to keep its log valid: the header, and the timestamps
-//! of the records. [`check_records`] makes all checks of Kafka's `LogValidator`: it decompresses
-//! the batch and parses every record. [`check_header`] only checks the header, and assumes that it
-//! is correct.
+//! [`check_times`] checks what a broker needs to keep its log valid: the header and the record timestamps.
+//! [`check_records`] performs all checks of Kafka's `LogValidator`: it decompresses the batch and parses every record.
+//! [`check_header`] checks only the header, and trusts it to describe the records.
 
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::format::HEADER_LEN;
 use crate::header::{BatchHeader, Compression, TimestampType};
 use crate::times::RecordTimes;
 
-/// A topic's rules for the records of producers.
+/// A topic's validation rules for produced records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckRules {
     /// `message.timestamp.type`.
@@ -30,7 +29,7 @@ pub struct CheckRules {
 }
 
 impl Default for CheckRules {
-    /// Kafka's defaults: the producer's time, any age, one hour ahead, keys optional.
+    /// Kafka's defaults: `CreateTime`, no age limit, at most one hour in the future, keys optional.
     fn default() -> Self {
         Self {
             timestamp_type: TimestampType::CreateTime,
@@ -48,9 +47,9 @@ impl CheckRules {
         earliest <= timestamp.0 && timestamp.0 <= latest
     }
 
-    /// Whether the maximum timestamp in the header of a compressed batch can be used without
-    /// reading the records. It can if it is close to the current time, so that an error does no
-    /// harm, and if the topic has no timestamp limits that a wrong header could evade.
+    /// Whether the maximum timestamp in a compressed batch's header can be trusted without reading the records. It can
+    /// if it is close to the current time, so that a wrong value does no harm, and if the topic has no timestamp limits
+    /// that a wrong header could evade.
     fn believe(&self, header: &BatchHeader, now: WallTime) -> bool {
         let usual = Self::default();
         let (before, after) = (self.timestamp_before_max, self.timestamp_after_max);
@@ -65,14 +64,14 @@ impl CheckRules {
     }
 }
 
-/// Largest difference from the current time at which a header's maximum timestamp is used.
+/// Maximum difference from the current time at which a header's maximum timestamp is trusted.
 const BELIEVED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Checks the header of a client's batch, whose checksum must have been verified.
 ///
 /// # Errors
-/// The same errors as in Kafka, in the same order, if the header shows them. Of the timestamps only
-/// the maximum is checked.
+/// The same errors as in Kafka, in the same order, as far as they can be detected from the header. Only the maximum
+/// timestamp is checked.
 pub fn check_header(
     header: &BatchHeader,
     rules: &CheckRules,
@@ -117,46 +116,46 @@ pub struct Checked {
     pub max_timestamp: Timestamp,
 }
 
-/// Why the records of a batch are refused.
+/// Why the records of a batch are rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsRefused {
     /// The batch itself is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// Some records are invalid; the whole batch is refused.
-    #[error("{} records are refused", .0.len())]
+    /// Some records are invalid, so the entire batch is rejected.
+    #[error("{} records failed validation", .0.len())]
     Records(Vec<RefusedRecord>),
     /// Offsets inside the batch are not 0, 1, 2 and so on.
     #[error("record {index}: offset is not consecutive")]
     Offsets {
-        /// Position in the batch, from 0.
+        /// The record's zero-based index in the batch.
         index: u32,
     },
 }
 
-/// Why one record is refused.
+/// A rejected record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedRecord {
-    /// Position in the batch, from 0.
+    /// The record's zero-based index in the batch.
     pub index: u32,
     /// The reason.
     pub reason: RefusedReason,
 }
 
-/// Why one record is refused.
+/// Why one record is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusedReason {
-    /// It has no key, but the topic is compacted (`INVALID_RECORD`).
+    /// The record has no key, but the topic is compacted (`INVALID_RECORD`).
     MissingKey,
-    /// Its timestamp is outside the limits, or has the wrong type (`INVALID_TIMESTAMP`).
+    /// The record's timestamp is out of range or has the wrong type (`INVALID_TIMESTAMP`).
     Timestamp(Timestamp),
 }
 
 /// Checks the header and every record of a client's batch.
 ///
 /// # Errors
-/// As [`check_header`] (but all timestamps are checked), records that cannot be parsed, and the
-/// list of records that break the rules.
+/// Fails like [`check_header`] (but checks all timestamps), if a record cannot be parsed, or with the list of records
+/// that violate the rules.
 pub fn check_records(
     batch: &Batch,
     rules: &CheckRules,
@@ -190,12 +189,12 @@ pub fn check_records(
     }
 }
 
-/// Checks the header of a client's batch, whose checksum must have been verified, and the
-/// timestamps of its records. Uncompressed records are skipped by their sizes; compressed ones are
-/// read only if the maximum timestamp in the header may be wrong.
+/// Checks the header of a client's batch, whose checksum must have been verified, and its record timestamps.
+/// Uncompressed records are skipped using their sizes; compressed records are read only if the header's maximum
+/// timestamp may be wrong.
 ///
 /// # Errors
-/// As [`check_records`], except for keys and offsets, which are not checked.
+/// Fails like [`check_records`], except that keys and offsets are not checked.
 pub fn check_times(
     batch: &Batch,
     rules: &CheckRules,
@@ -218,7 +217,7 @@ pub fn check_times(
     let fine = |timestamp| refused_timestamp(header, timestamp, rules, now).is_none();
     match times.filter(|times| fine(times.oldest) && fine(times.newest)) {
         Some(times) => Ok(Checked { max_timestamp: times.newest }),
-        // The error must list every refused record.
+        // The error must list every rejected record.
         None => check_records(batch, &CheckRules { keys_required: false, ..*rules }, limits, now),
     }
 }

@@ -1,9 +1,7 @@
-//! Control records, which are for brokers and not for consumers, such as transaction markers and
-//! new leaders.
+//! Control records, such as transaction markers and leader changes, which are meant for brokers rather than consumers.
 //!
-//! A control record's key is a version and a type, each `int16`; its value begins with its own
-//! version. Source: Kafka's `ControlRecordType` and `ControlRecordUtils` (KIP-98, KIP-595,
-//! KIP-630, KIP-853).
+//! A control record's key is a version and a type, each `int16`; its value begins with its own version. Source: Kafka's
+//! `ControlRecordType` and `ControlRecordUtils` (KIP-98, KIP-595, KIP-630, KIP-853).
 
 use bytes::Bytes;
 use ottla_codec::{Reader, Sink, Writer};
@@ -11,7 +9,7 @@ use ottla_codec::{Reader, Sink, Writer};
 use crate::error::BatchError;
 use crate::record::Record;
 
-/// Kind of a control record.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ControlType {
     /// A transaction was aborted.
@@ -28,15 +26,15 @@ pub enum ControlType {
     KraftVersion,
     /// Voters of the metadata quorum.
     KraftVoters,
-    /// Unknown to this version.
+    /// A type that this release does not know.
     Unknown(i16),
 }
 
-// Only version; later ones may append fields.
+// The only version so far; later versions may append fields.
 const KEY_VERSION: i16 = 0;
 
 impl ControlType {
-    /// Its number in the key.
+    /// The type's id in the record key.
     pub const fn id(self) -> i16 {
         match self {
             Self::Abort => 0,
@@ -50,7 +48,7 @@ impl ControlType {
         }
     }
 
-    /// The kind with this number.
+    /// The type with this id.
     pub const fn from_id(id: i16) -> Self {
         match id {
             0 => Self::Abort,
@@ -64,7 +62,7 @@ impl ControlType {
         }
     }
 
-    /// The key of a control record of this kind.
+    /// The key of a control record of this type.
     pub fn key(self) -> Bytes {
         let mut key = Writer::with_capacity(4);
         key.put_i16(KEY_VERSION);
@@ -72,10 +70,10 @@ impl ControlType {
         key.into_bytes()
     }
 
-    /// Kind of a record in a control batch.
+    /// The type of a record in a control batch.
     ///
     /// # Errors
-    /// There is no key, or it is too short.
+    /// The key is missing or too short.
     pub fn of(record: &Record) -> Result<Self, BatchError> {
         let mut key = Reader::new(record.key.clone().unwrap_or_default());
         // Later versions may append fields, so remaining bytes are ignored.

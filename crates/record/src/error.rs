@@ -6,7 +6,7 @@ use ottla_codec::DecodeError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// The bytes end inside the batch.
+    /// The input ends in the middle of the batch.
     #[error("batch needs {needed} bytes, {remaining} remain")]
     Truncated {
         /// Bytes that the batch needs.
@@ -17,10 +17,10 @@ pub enum BatchError {
     /// The length field is negative, or too small for any batch.
     #[error("batch length {0} is too small")]
     Length(i32),
-    /// The batch has a format before version 2, which Kafka has refused since 4.0 (KIP-724).
+    /// The batch has a format before version 2, which Kafka has rejected since 4.0 (KIP-724).
     #[error("record format version {0} is no longer supported")]
     Legacy(u8),
-    /// The format version does not exist.
+    /// The format version (magic) is unknown.
     #[error("unknown record format version {0}")]
     Magic(i8),
     /// The content does not match its checksum.
@@ -66,7 +66,7 @@ pub enum BatchError {
     /// A record cannot be parsed.
     #[error("record {index}: {source}")]
     Record {
-        /// Position in the batch, from 0.
+        /// The record's zero-based index in the batch.
         index: u32,
         /// The decoder's error.
         #[source]
@@ -75,19 +75,19 @@ pub enum BatchError {
     /// There are bytes after the last record, or a record's size does not match its content.
     #[error("record {index}: size does not match its content")]
     RecordSize {
-        /// Position in the batch, from 0.
+        /// The record's zero-based index in the batch.
         index: u32,
     },
     /// The compressed records cannot be decompressed.
-    #[error("{codec} data cannot be decompressed: {reason}")]
+    #[error("failed to decompress {codec} data: {reason}")]
     Decompress {
         /// Name of the codec.
         codec: &'static str,
-        /// The decoder's error text.
+        /// The decoder's error message.
         reason: String,
     },
     /// The decompressed records exceed the limit on the size or on the ratio.
-    #[error("decompressed records pass the limit of {limit} bytes")]
+    #[error("decompressed records exceed the limit of {limit} bytes")]
     TooLarge {
         /// The exceeded limit, in bytes.
         limit: usize,
@@ -100,14 +100,14 @@ pub enum BatchError {
 /// Class of a [`BatchError`]; Kafka has one error code for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The bytes are damaged (`CORRUPT_MESSAGE`).
+    /// The bytes are corrupt (`CORRUPT_MESSAGE`).
     Corrupt,
     /// The producer has built an invalid batch (`INVALID_RECORD`).
     Invalid,
     /// A timestamp is invalid (`INVALID_TIMESTAMP`).
     Timestamp,
-    /// The format is no longer supported (Kafka answers Produce with `INVALID_RECORD` since it no
-    /// longer converts batches).
+    /// The format is no longer supported (Kafka responds to Produce with `INVALID_RECORD`, since it no longer converts
+    /// batches).
     Format,
     /// The codec is unknown (`UNSUPPORTED_COMPRESSION_TYPE`).
     Codec,
@@ -156,7 +156,7 @@ pub enum BuildError {
     Compress {
         /// Name of the codec.
         codec: &'static str,
-        /// The encoder's error text.
+        /// The encoder's error message.
         reason: String,
     },
     /// A control record could not be encoded.

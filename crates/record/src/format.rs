@@ -38,7 +38,7 @@ pub const OVERHEAD: usize = LENGTH_AT + size_of::<i32>();
 pub const PREFIX_LEN: usize = MAGIC_AT + size_of::<i8>();
 /// The only supported format version.
 pub const MAGIC: u8 = 2;
-/// Minimum of the length field in the oldest format; lower values are invalid.
+/// The minimum value of the length field in the oldest format; lower values are invalid.
 pub const LEGACY_LENGTH_MIN: usize = 14;
 
 /// Bits of the attributes that contain the codec.

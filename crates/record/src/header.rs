@@ -1,4 +1,4 @@
-//! The header of a batch, 61 bytes.
+//! The 61-byte batch header.
 //!
 //! Parsing only checks the structure; [`crate::check`] validates the values.
 
@@ -29,7 +29,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// Its number in the attributes.
+    /// The codec's id in the batch attributes.
     pub const fn id(self) -> u16 {
         match self {
             Self::None => 0,
@@ -40,7 +40,7 @@ impl Compression {
         }
     }
 
-    /// The codec with this number.
+    /// The codec with this id.
     pub const fn from_id(id: u16) -> Option<Self> {
         Some(match id {
             0 => Self::None,
@@ -77,7 +77,7 @@ pub enum TimestampType {
     /// Set by the producer.
     #[default]
     CreateTime,
-    /// Set by the broker at the append: the batch's maximum timestamp applies to all records.
+    /// Set by the broker on append: the batch's maximum timestamp applies to all records.
     LogAppendTime,
 }
 
@@ -106,7 +106,7 @@ impl Attributes {
         }
     }
 
-    /// The same flags with another type of timestamps.
+    /// The same flags with another timestamp type.
     #[must_use]
     pub const fn with_timestamp_type(self, kind: TimestampType) -> Self {
         match kind {
@@ -157,7 +157,7 @@ pub struct BatchHeader {
     pub producer_epoch: Option<ProducerEpoch>,
     /// Sequence of the first record.
     pub base_sequence: Option<Sequence>,
-    /// Number of records; after compaction there may be fewer than offsets.
+    /// Number of records; after compaction it may be smaller than the offset range.
     pub record_count: u32,
 }
 
@@ -281,8 +281,8 @@ pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
     }
 }
 
-// The positions are constants within the array, which `format` asserts. A wrong one would return
-// zeros instead of a panic, and the first test would notice.
+// The positions are constants within the array, which `format` asserts. A wrong position would return zeros rather than
+// panic, which any test would detect.
 fn array<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(|rest| rest.first_chunk::<N>()).copied().unwrap_or([0; N])
 }

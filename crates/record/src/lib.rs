@@ -1,13 +1,11 @@
-//! Kafka's record batch, format version 2: header, checksum, records, compression, control
-//! records.
+//! Kafka's record batch, format version 2: header, checksum, records, compression, control records.
 //!
-//! [`Batches`] splits bytes into batches, [`Batch`] parses one, and [`BatchBuilder`] builds one.
-//! [`check_times`] and [`check_records`] validate a client's batch, and [`Patch`] has the changes
-//! that a leader makes when it appends one. No input causes a panic, and decompression is limited
-//! by [`DecompressLimits`].
+//! [`Batches`] splits bytes into batches, [`Batch`] parses one, and [`BatchBuilder`] builds one. [`check_times`] and
+//! [`check_records`] validate a client's batch, and [`Patch`] holds the header changes that a leader makes on append.
+//! No input causes a panic, and decompression is limited by [`DecompressLimits`].
 //!
-//! This crate does no I/O. Formats before version 2 are detected ([`BatchError::Legacy`]) but not
-//! supported, as in Kafka since 4.0 (KIP-724).
+//! This crate does no I/O. Formats before version 2 are detected ([`BatchError::Legacy`]) but not supported, as in
+//! Kafka since 4.0 (KIP-724).
 
 #![doc = include_str!("../README.md")]
 

@@ -27,14 +27,15 @@ pub struct TransactionMarker {
 const VALUE_VERSION: i16 = 0;
 
 impl TransactionMarker {
-    /// The marker as a separate batch.
+    /// Builds a control batch that contains the marker.
     ///
     /// # Errors
-    /// As [`BatchBuilder::build`].
+    /// See [`BatchBuilder::build`].
     pub fn batch(&self, now: Timestamp) -> Result<Bytes, BuildError> {
         let kind = if self.committed { ControlType::Commit } else { ControlType::Abort };
         let marker = EndTxnMarker { coordinator_epoch: self.coordinator_epoch };
-        let value = encode_led(VALUE_VERSION, &marker, VALUE_VERSION).expect("a number has room");
+        let value = encode_led(VALUE_VERSION, &marker, VALUE_VERSION)
+            .expect("encoding a single integer cannot fail");
         let mut builder = BatchBuilder::new(Compression::None)
             .marker_of(self.producer, self.epoch)
             .transactional()

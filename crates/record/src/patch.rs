@@ -1,4 +1,4 @@
-//! Changes that a leader makes in a producer's batch: only in the header, never in the records.
+//! The changes that a leader makes to a producer's batch: only to the header, never to the records.
 
 use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
@@ -35,13 +35,12 @@ impl Patch {
 }
 
 impl Batch {
-    /// The header with the changes of `patch`; the body is unchanged.
+    /// The header with `patch` applied; the body is unchanged.
     ///
-    /// The checksum does not cover offset and epoch, so it is computed again only if the timestamp
-    /// or its type changes.
+    /// The checksum does not cover the offset and the epoch, so it is recomputed only if the timestamp or its type
+    /// changes.
     pub fn patched_header(&self, patch: &Patch) -> [u8; HEADER_LEN] {
-        // Starts from the bytes and not from the fields, to keep bits that this crate does not
-        // know.
+        // Start from the raw bytes rather than the parsed fields, to preserve bits that this crate does not know.
         let mut out = self.bytes().first_chunk::<HEADER_LEN>().copied().unwrap_or([0; HEADER_LEN]);
         Patch::place(&mut out, patch.base_offset, patch.leader_epoch);
         let old = self.header();

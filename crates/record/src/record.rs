@@ -15,7 +15,7 @@ use crate::header::{BatchHeader, TimestampType};
 pub struct Record {
     /// Offset in the partition.
     pub offset: Offset,
-    /// Its own timestamp, or the append time of the batch.
+    /// The record's timestamp, or the batch's log append time.
     pub timestamp: Timestamp,
     /// Sequence, if the producer is idempotent.
     pub sequence: Option<Sequence>,
@@ -36,7 +36,7 @@ pub struct RecordHeader {
     pub value: Option<Bytes>,
 }
 
-/// Iterates over the records of one batch; ends after an error.
+/// Iterates over the records of one batch; stops after an error.
 #[derive(Clone, Debug)]
 pub struct Records {
     header: BatchHeader,
@@ -91,7 +91,7 @@ fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, Decode
     let timestamp_delta = body.varlong("record timestamp delta")?;
     let timestamp = match header.attributes.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
-        // Overflow wraps around, as in Kafka: an invalid delta gives just another wrong timestamp.
+        // Overflow wraps around, as in Kafka: an invalid delta merely yields a wrong timestamp.
         TimestampType::CreateTime => {
             Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta))
         }
@@ -139,7 +139,7 @@ fn non_negative(field: &'static str, raw: i32) -> Result<usize, DecodeError> {
 /// A new record, with borrowed fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewRecord<'a> {
-    /// Its timestamp.
+    /// The timestamp.
     pub timestamp: Timestamp,
     /// Key.
     pub key: Option<&'a [u8]>,
@@ -185,7 +185,7 @@ impl NewRecord<'_> {
     }
 }
 
-// The builder refuses a batch above 2 GiB, so a saturated length is never written.
+// The builder rejects a batch above 2 GiB, so a saturated length is never written.
 fn wire_len(len: usize) -> i32 {
     i32::try_from(len).unwrap_or(i32::MAX)
 }

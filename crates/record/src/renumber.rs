@@ -49,7 +49,7 @@ fn put(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<(), DecodeError
     varint(&mut fields, "record offset delta")?;
     let index = index.cast_signed();
     let size = before.len() + varint_len(index) + fields.len();
-    // The builder refuses a batch above 2 GiB, so a saturated length is never written.
+    // The builder rejects a batch above 2 GiB, so a saturated length is never written.
     out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
     out.put(before);
     out.put_varint(index);

@@ -1,8 +1,7 @@
-//! Rewrites batches for log compaction: reads the records without copying them, and writes a batch
-//! with some of them.
+//! Rewrites batches for log compaction: reads the records without copying them, and writes a batch with a subset of
+//! them.
 //!
-//! Offsets, gaps, producer and codec are unchanged (Kafka's `MemoryRecords.filterTo`). The caller
-//! selects the records.
+//! Offsets, gaps, producer and codec are unchanged (Kafka's `MemoryRecords.filterTo`). The caller selects the records.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, DecodeErrorKind, Sink, Writer, varlong_len};
@@ -18,21 +17,21 @@ use crate::header::{Attributes, BatchHeader, Compression, TimestampType};
 pub struct RawRecord<'a> {
     /// Offset in the partition.
     pub offset: Offset,
-    /// Its own timestamp, or the append time of the batch.
+    /// The record's timestamp, or the batch's log append time.
     pub timestamp: Timestamp,
     /// Key.
     pub key: Option<&'a [u8]>,
-    /// Whether it has a value; otherwise it is a tombstone.
+    /// Whether the record has a value; otherwise it is a tombstone.
     pub has_value: bool,
-    /// All of its bytes, including the size.
+    /// The entire encoded record, including its size.
     whole: &'a [u8],
     /// The bytes from the offset delta on, which never change.
     fields: &'a [u8],
 }
 
-/// Iterates over the records of a decompressed body; ends after an error.
+/// Iterates over the records of a decompressed body; stops after an error.
 ///
-/// Only key and value are parsed, not the headers of a record.
+/// Only the key and the value are parsed, not the record headers.
 #[derive(Clone, Debug)]
 pub struct RawRecords<'a> {
     header: &'a BatchHeader,
@@ -106,7 +105,7 @@ pub(crate) fn timestamp_of(header: &BatchHeader, delta: i64) -> Timestamp {
 /// The records of the batch in `bytes`, decompressed into `scratch` if necessary.
 ///
 /// # Errors
-/// As [`Batch::records`](crate::Batch::records).
+/// See [`Batch::records`](crate::Batch::records).
 pub fn raw_body<'a>(
     header: &BatchHeader,
     bytes: &'a [u8],
@@ -130,14 +129,14 @@ pub fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
     header.attributes.has_delete_horizon().then_some(header.base_timestamp)
 }
 
-/// Writes a batch with the records of `body` for whose index `keep` returns true; there must be at
-/// least one. `horizon` becomes the new delete horizon; `None` keeps the current one.
+/// Writes a batch with the records of `body` whose index satisfies `keep`; there must be at least one. `horizon`
+/// becomes the new delete horizon; `None` keeps the current one.
 ///
 /// # Errors
 /// The outer error is for invalid data, the inner one for building the new batch.
 ///
 /// # Panics
-/// If no record is kept; use [`emptied`] then.
+/// If no record is kept; use [`emptied`] in that case.
 pub fn retain(
     header: &BatchHeader,
     body: &[u8],
@@ -165,7 +164,7 @@ pub fn retain(
         new.max_timestamp = new.max_timestamp.max(record.timestamp);
         new.record_count += 1;
     }
-    assert!(new.record_count > 0, "a batch without records is emptied, not retained");
+    assert!(new.record_count > 0, "retain needs at least one record; use emptied instead");
     new.base_timestamp = base.unwrap_or(Timestamp::NONE);
     if horizon.is_some() {
         new.attributes.0 |= DELETE_HORIZON_BIT;
@@ -179,8 +178,7 @@ pub fn retain(
     Ok(packed.and_then(|packed| put_batch(new, &packed, out)))
 }
 
-/// Writes an empty batch in place of one that has lost all its records, to keep the state of its
-/// producer or its last offset.
+/// Writes an empty batch to replace one whose records were all removed, to preserve its producer state or last offset.
 pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
     let kept = Attributes(header.attributes.0 & !DELETE_HORIZON_BIT);
     let new = BatchHeader {
@@ -191,14 +189,14 @@ pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
     };
     // A header alone is never too large.
     let written = put_batch(new, &[], out);
-    assert!(written.is_ok(), "a header fits into a batch");
+    assert!(written.is_ok(), "an empty batch is never too large");
 }
 
 // Writes a record with a timestamp relative to another base; attributes are always 0.
 fn put_moved(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
     let delta = record.timestamp.0.wrapping_sub(base.0);
     let size = 1 + varlong_len(delta) + record.fields.len();
-    // The builder refuses a batch above 2 GiB, so a saturated length is never written.
+    // The builder rejects a batch above 2 GiB, so a saturated length is never written.
     out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
     out.put_i8(0);
     out.put_varlong(delta);

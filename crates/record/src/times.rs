@@ -1,8 +1,7 @@
-//! Timestamps of a batch, from its records.
+//! Computes a batch's timestamps from its records.
 //!
-//! The maximum timestamp in a header is not reliable: some clients have left that field at 0 or -1
-//! for years. As in Kafka, the leader computes it from the records. Retention, lookups by time and
-//! the expiry of producers depend on it.
+//! The maximum timestamp in a header is not reliable: some clients have left that field at 0 or -1 for years. As in
+//! Kafka, the leader computes it from the records. Retention, timestamp lookups and producer expiration depend on it.
 
 use std::time::Duration;
 
@@ -21,18 +20,17 @@ const SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Range of the timestamps in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordTimes {
-    /// Minimum, without records that have no timestamp; [`Timestamp::NONE`] if none has one.
+    /// The minimum, ignoring records without a timestamp; [`Timestamp::NONE`] if no record has one.
     pub oldest: Timestamp,
     /// Maximum, or [`Timestamp::NONE`].
     pub newest: Timestamp,
 }
 
 impl RecordTimes {
-    /// Reads the timestamps in an uncompressed body; keys, values and headers are skipped by the
-    /// sizes of the records.
+    /// Reads the timestamps in an uncompressed body; keys, values and headers are skipped using the record sizes.
     ///
     /// # Errors
-    /// The sizes of the records do not match the body.
+    /// The record sizes do not match the body.
     pub fn of_body(header: &BatchHeader, body: &[u8]) -> Result<Self, BatchError> {
         let mut rest = body;
         let (mut oldest, mut newest) = (None, Timestamp::NONE);
@@ -52,11 +50,10 @@ impl RecordTimes {
     }
 }
 
-/// Reads the timestamp delta of the next record, and moves `rest` after that record.
+/// Reads the next record's timestamp delta, and advances `rest` past that record.
 #[inline]
 fn next_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
-    // This runs for every produced record. Most are short and have small deltas, so these have a
-    // fast path.
+    // This runs for every produced record. Most records are short and have small deltas, so they get a fast path.
     if let Some((size, behind)) = short(rest)
         && let Ok(size) = usize::try_from(size)
         && let Some((fields, next)) = behind.split_at_checked(size)
@@ -68,7 +65,7 @@ fn next_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     any_delta(rest)
 }
 
-/// Reads a number of at most three bytes; also returns the remaining bytes.
+/// Reads a varint of at most three bytes; also returns the remaining bytes.
 #[inline]
 fn short(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (raw, behind) = match *bytes {
@@ -92,9 +89,8 @@ fn any_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
 }
 
 impl BatchHeader {
-    /// Whether the header's maximum timestamp can be that of the records. It cannot if it is before
-    /// the base timestamp, missing, or more than a day after it. Then the records must be read,
-    /// which is rarely necessary.
+    /// Whether the header's maximum timestamp is plausible. It is not if it is missing, before the base timestamp, or
+    /// more than a day after it. In those rare cases the records must be read.
     pub fn is_time_plausible(&self) -> bool {
         // Append times are set by brokers, and compaction writes correct headers.
         let ours = self.attributes.timestamp_type() == TimestampType::LogAppendTime
@@ -105,8 +101,8 @@ impl BatchHeader {
         ours || (fits && 0 < self.max_timestamp.0)
     }
 
-    /// The header of the batch in `bytes`. If its maximum timestamp must be wrong, it is replaced
-    /// by that of the records. Logs have such batches from leaders that kept the clients' values.
+    /// The header of the batch in `bytes`, with an implausible maximum timestamp replaced by the largest record
+    /// timestamp. Logs contain such batches from leaders that kept the clients' values.
     #[must_use]
     pub fn with_true_time(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
         if self.is_time_plausible() {
@@ -162,7 +158,11 @@ mod tests {
             for newest in [NOW, NOW + 30, NOW + day] {
                 let batch = batch(codec, &times, newest);
                 let header = batch.header().with_true_time(batch.bytes(), &Default::default());
-                assert_eq!(header, *batch.header(), "believed: {codec:?}, {newest}");
+                assert_eq!(
+                    header,
+                    *batch.header(),
+                    "plausible header is unchanged: {codec:?}, {newest}"
+                );
             }
         }
     }
@@ -172,10 +172,10 @@ mod tests {
         let mut header = *batch(Compression::None, &[NOW], 5).header();
         assert!(!header.is_time_plausible());
         header.attributes = header.attributes.with_timestamp_type(TimestampType::LogAppendTime);
-        assert!(header.is_time_plausible(), "an append time has nothing to do with the first one");
+        assert!(header.is_time_plausible(), "a log append time is unrelated to the base timestamp");
         let mut header = *batch(Compression::None, &[NOW], 5).header();
         header.attributes.0 |= crate::format::DELETE_HORIZON_BIT;
-        assert!(header.is_time_plausible(), "a horizon is no first timestamp");
+        assert!(header.is_time_plausible(), "a delete horizon is not the first record's timestamp");
     }
 
     #[test]
@@ -186,9 +186,9 @@ mod tests {
             (times.oldest.0, times.newest.0)
         };
         assert_eq!(times(&[5, 9, 3]), (3, 9));
-        assert_eq!(times(&[-1, 9, 3]), (3, 9), "one without a time is not the oldest");
+        assert_eq!(times(&[-1, 9, 3]), (3, 9), "a record without a timestamp is not the oldest");
         assert_eq!(times(&[-1, -1]), (-1, -1));
-        assert_eq!(times(&[-7]), (-7, -1), "as Kafka: the search begins with none");
+        assert_eq!(times(&[-7]), (-7, -1), "as in Kafka, the maximum starts at -1");
         let whole = batch(Compression::None, &[5, 9], 9);
         let body = whole.body();
         let read = |count: u32, body: &[u8]| {
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(read(1, &body), Err(BatchError::RecordSize { index: 0 }));
         assert!(matches!(read(3, &body), Err(BatchError::Record { index: 2, .. })));
         for cut in 1..body.len() {
-            assert!(read(2, &body[..cut]).is_err(), "cut at {cut}");
+            assert!(read(2, &body[..cut]).is_err(), "truncated at {cut}");
         }
     }
 }

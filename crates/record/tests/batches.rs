@@ -143,7 +143,7 @@ fn small() -> BatchBuilder {
 
 fn patched(batch: &Batch, patch: &Patch) -> Batch {
     let bytes = [&batch.patched_header(patch)[..], &batch.body()].concat();
-    Batch::parse_checked(bytes.into()).expect("stays a batch")
+    Batch::parse_checked(bytes.into()).expect("the patched batch is valid")
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn a_leader_patches_the_header_only() {
     let placed = patched(&batch, &patch);
     assert_eq!(placed.header().base_offset, Offset(77));
     assert_eq!(placed.header().leader_epoch, Some(LeaderEpoch(4)));
-    assert_eq!(placed.header().crc, batch.header().crc, "neither field is covered");
+    assert_eq!(placed.header().crc, batch.header().crc, "the checksum covers neither field");
     assert_eq!(placed.body(), batch.body());
 
     patch.timestamp_type = TimestampType::LogAppendTime;
@@ -214,11 +214,11 @@ fn header_check_refuses_what_kafka_refuses() {
     let append_time = |h: &mut ottla_record::BatchHeader| {
         h.attributes = h.attributes.with_timestamp_type(TimestampType::LogAppendTime);
     };
-    assert_eq!(check(&append_time), Ok(()), "Kafka takes the timestamp as the producer's");
+    assert_eq!(check(&append_time), Ok(()), "Kafka treats the timestamp as the producer's");
     let rules = CheckRules { timestamp_type: TimestampType::LogAppendTime, ..rules };
     let mut header = *Batch::parse(small().build().unwrap()).unwrap().header();
     header.max_timestamp.0 = 99_999;
-    assert_eq!(check_header(&header, &rules, now), Ok(()), "the broker's clock replaces it");
+    assert_eq!(check_header(&header, &rules, now), Ok(()), "the broker overwrites the timestamp");
     append_time(&mut header);
     assert_eq!(check_header(&header, &rules, now), Err(BatchError::Timestamp(99_999)));
 }

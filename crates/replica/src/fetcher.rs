@@ -1,8 +1,7 @@
-//! Chooses the partitions of the next fetch from one leader.
+//! Selects the partitions for the next fetch from one leader.
 //!
-//! Within a fetch session (KIP-227) a request only names partitions whose position has changed, so
-//! its cost depends on the busy partitions only. A partition is paused after an error. The fetched
-//! records are handled elsewhere.
+//! Within a fetch session (KIP-227) a request lists only the partitions whose position has changed, so its cost depends
+//! only on the active partitions. A partition is paused after an error. The fetched records are handled elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -10,46 +9,46 @@ use std::time::Duration;
 
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
-/// Position of a follower, as sent in its fetch.
+/// A follower's position, as sent in its fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Epoch of the current leader.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Next offset to fetch; all records before it are as durable as the follower promises.
+    /// Next offset to fetch. All earlier records are durable according to the follower's durability setting.
     pub offset: Offset,
-    /// Epoch of its last record, if it has any.
+    /// Epoch of the follower's last record, if it has any.
     pub last_epoch: Option<LeaderEpoch>,
-    /// First offset of its log.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// Content of the next request.
+/// Contents of the next fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPlan<K> {
     /// Id of the fetch session; 0 if there is none yet.
     pub session_id: i32,
-    /// Epoch of the session; 0 opens a new one.
+    /// The session epoch; 0 opens a new session.
     pub session_epoch: i32,
     /// Partitions to fetch, from their last known positions.
     pub fetch: Vec<K>,
-    /// Partitions that leave the session.
+    /// Partitions to remove from the session.
     pub forget: Vec<K>,
 }
 
-/// All partitions that are fetched from one leader. See the module's description.
+/// Fetch state of all partitions that are fetched from one leader. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Fetcher<K> {
     session_id: i32,
     session_epoch: i32,
     /// Partitions to fetch.
     followed: BTreeSet<K>,
-    /// Paused partitions, with the end of the pause.
+    /// Paused partitions, with the time at which each resumes.
     paused: BTreeMap<K, MonoTime>,
     /// Number of consecutive failures of each partition.
     failures: HashMap<K, u32>,
     /// Partitions in the leader's session, with the position last sent for each.
     sent: HashMap<K, Position>,
-    /// Partitions of the session whose position has moved.
+    /// Partitions in the session whose position has changed.
     moved: BTreeSet<K>,
     /// Partitions that were removed or paused since the last request.
     out: BTreeSet<K>,
@@ -71,7 +70,7 @@ impl<K: Copy + Ord + Hash> Default for Fetcher<K> {
 }
 
 impl<K: Copy + Ord + Hash> Fetcher<K> {
-    /// Starts to fetch a partition, or restarts it in a new epoch.
+    /// Starts fetching a partition, or restarts it in a new leader epoch.
     pub fn follow(&mut self, partition: K) {
         self.followed.insert(partition);
         self.paused.remove(&partition);
@@ -97,15 +96,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         self.followed.len()
     }
 
-    /// Notes that the position of a partition has changed, so that the next request includes it.
+    /// Records that a partition's position has changed, so that the next request includes it.
     pub fn moved(&mut self, partition: K) {
         if self.followed.contains(&partition) {
             self.moved.insert(partition);
         }
     }
 
-    /// Pauses a partition after an error. The pause doubles with each consecutive failure, up to
-    /// `longest`.
+    /// Pauses a partition after an error. The backoff doubles with each consecutive failure, up to `max_backoff`.
     pub fn failed(&mut self, partition: K, now: MonoTime, longest: Duration) {
         if self.followed.contains(&partition) {
             let failures = self.failures.entry(partition).or_default();
@@ -116,7 +114,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Pauses a partition for another reason than an error.
+    /// Pauses a partition for a reason other than an error.
     pub fn hold(&mut self, partition: K, until: MonoTime) {
         if self.followed.contains(&partition) {
             self.paused.entry(partition).or_insert(until);
@@ -124,14 +122,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Notes a successful fetch, which resets the number of failures.
+    /// Records a successful fetch, which resets the failure count.
     pub fn succeeded(&mut self, partition: K) {
         if !self.failures.is_empty() {
             self.failures.remove(&partition);
         }
     }
 
-    /// When the first pause ends.
+    /// When the earliest paused partition resumes.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
         self.paused.values().min().copied()
     }
@@ -141,8 +139,8 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         self.sent.get(&partition).copied()
     }
 
-    /// The next request; `None` if there is nothing to fetch. `position` returns the position of a
-    /// partition; a partition without one is left out until [`Self::follow`] is called again.
+    /// Plans the next request, or returns `None` if there is nothing to fetch. `position` returns a partition's
+    /// position; a partition without one is omitted until [`Self::follow`] is called again.
     pub fn plan(
         &mut self,
         now: MonoTime,
@@ -181,7 +179,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
             }
         }
         if self.sent.is_empty() {
-            // The leader removes an unused session by itself.
+            // The leader evicts an unused session on its own.
             (self.session_id, self.session_epoch) = (0, 0);
             return None;
         }
@@ -189,7 +187,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         Some(FetchPlan { session_id, session_epoch, fetch, forget })
     }
 
-    /// Notes the session id in the leader's response; 0 if it has no session.
+    /// Records the session id from the leader's response, which is 0 if there is no session.
     pub fn answered(&mut self, session_id: i32) {
         (self.session_id, self.session_epoch) = match (session_id, self.session_epoch) {
             (0, _) => (0, 0),
@@ -198,14 +196,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         };
     }
 
-    /// Restarts the session after a failed request or an unknown session. The next request names
-    /// all partitions; it has the old session's id, which closes that session.
+    /// Resets the session after a failed request or an unknown session error. The next request lists all partitions and
+    /// carries the old session id, which closes that session.
     pub fn restart(&mut self) {
         self.session_epoch = 0;
     }
 }
 
-/// A new leader learns of its election a moment later than its followers may.
+/// Initial backoff. It is short because a new leader may learn of its election only slightly later than its followers.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const FAILURES_COUNTED: u32 = 16;
 
@@ -274,7 +272,7 @@ mod tests {
         assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![2], vec![])));
         fetcher.answered(7);
         fetcher.hold(2, MonoTime::from_millis(40));
-        assert_eq!(plan(&mut fetcher, 0, 0), None, "there is nothing to ask for");
+        assert_eq!(plan(&mut fetcher, 0, 0), None, "there is nothing to fetch");
         assert_eq!(fetcher.poll_timeout(), Some(MonoTime::from_millis(40)));
         assert_eq!(plan(&mut fetcher, 50, 0), Some((0, vec![1, 2], vec![])));
     }

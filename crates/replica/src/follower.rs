@@ -1,6 +1,6 @@
-//! Where a follower truncates its log when it has diverged from the leader's.
+//! Computes the truncation offset for a follower whose log has diverged from the leader's.
 //!
-//! Source: KIP-279 and KIP-595; `getOffsetTruncationState` of Kafka's `AbstractFetcherThread`.
+//! Source: KIP-279 and KIP-595; `getOffsetTruncationState` in Kafka's `AbstractFetcherThread`.
 
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -17,10 +17,9 @@ pub struct EpochEnd {
 
 /// The offset to which a follower must truncate its log before it fetches again.
 ///
-/// `diverging` is the leader's response: its largest epoch up to the follower's last one, and the
-/// end of that epoch. `known` returns the same from the follower's own log, which ends at `end`. If
-/// the follower does not have that epoch, it truncates to the end of the one before; the next fetch
-/// shows whether that is enough.
+/// `diverging` is the leader's response: its largest epoch at or below the follower's last epoch, and that epoch's end
+/// offset. `local_epoch_end` does the same lookup in the follower's log, which ends at `end`. If the follower does not
+/// have that epoch, it truncates to the end of the preceding one; the next fetch shows whether that is enough.
 pub fn truncation(
     diverging: EpochEnd,
     end: Offset,
@@ -34,12 +33,11 @@ pub fn truncation(
     to.min(end)
 }
 
-/// Whether the leader of this epoch has deleted all offsets that a follower has records of from
-/// earlier epochs. The follower's log then restarts at the leader's log start.
+/// Whether the leader of `epoch` has deleted every offset at which the follower has records from earlier epochs. The
+/// follower's log must then restart at the leader's log start offset.
 ///
-/// The leader no longer knows the epochs before that offset, so it is unknown whether these records
-/// were ever committed. If they stayed, a crash that loses the follower's new log start would make
-/// them visible again.
+/// The leader no longer has the epochs below that offset, so it is unknown whether these records were ever committed.
+/// If they were kept, a crash that loses the follower's new log start offset would make them visible again.
 pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leaders_start: Offset) -> bool {
     let older = log.last_epoch.is_some_and(|last| last < epoch);
     older && log.start < log.end && log.end == leaders_start
@@ -49,8 +47,8 @@ pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leaders_start: Offset) -
 mod tests {
     use super::*;
 
-    /// `log` has pairs of an epoch and its first offset, `leader` an epoch and its end; `expected`
-    /// is the new end.
+    /// `log` holds (epoch, start offset) pairs, `leader` is an (epoch, end offset) pair, and `expected` is the new log
+    /// end offset.
     #[track_caller]
     fn check(log: &[(u32, u64)], end: u64, leader: (u32, u64), expected: u64) {
         let known = |asked: LeaderEpoch| {
@@ -64,15 +62,15 @@ mod tests {
 
     #[test]
     fn a_follower_goes_back_to_where_the_histories_part() {
-        // The leader's epoch 1 is shorter: the follower's other records were never committed.
+        // The leader's epoch 1 is shorter: the follower's remaining records were never committed.
         check(&[(1, 0)], 10, (1, 7), 7);
         // The leader's epoch 1 is longer, so only records of later epochs are removed.
         check(&[(1, 0), (2, 5)], 10, (1, 8), 5);
-        // Two quick changes of leaders: the leader has an epoch that the follower never saw.
+        // Two leader changes in quick succession: the leader has an epoch that the follower never saw.
         check(&[(1, 0), (3, 5)], 10, (2, 6), 5);
         // The logs have no epoch in common.
         check(&[(4, 3)], 10, (2, 1), 1);
-        // An epoch that began without a record.
+        // An epoch without records.
         check(&[(1, 0), (2, 10)], 10, (1, 10), 10);
         check(&[(1, 0)], 10, (1, 50), 10);
     }
@@ -85,8 +83,8 @@ mod tests {
             is_forgotten(&log, LeaderEpoch(epoch), Offset(leaders_start))
         };
         assert!(check(2, 4, 9));
-        assert!(!check(2, 4, 8), "the leader knows the rest");
-        assert!(!check(2, 3, 9), "it comes from this leader");
-        assert!(!check(9, 4, 9), "there is nothing");
+        assert!(!check(2, 4, 8), "the leader still has the last record");
+        assert!(!check(2, 3, 9), "the records are from the current epoch");
+        assert!(!check(9, 4, 9), "the log is empty");
     }
 }

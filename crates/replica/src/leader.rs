@@ -1,9 +1,9 @@
-//! The leader's side: progress of the followers, high watermark, and in-sync replicas.
+//! Leader state: follower progress, the high watermark, and the ISR.
 //!
-//! Source: Kafka's `Partition` and `Replica`. Only the controller changes the ISR (AlterPartition):
-//! a requested change is pending until the controller has answered or newer metadata arrives. Until
-//! then the high watermark counts the replicas of both ISRs, so that no record is reported as
-//! committed that a later leader could lack.
+//! Source: Kafka's `Partition` and `Replica`. Only the controller changes the ISR (AlterPartition): a requested change
+//! stays pending until the controller responds or newer metadata arrives. Until then the high watermark is computed
+//! over both the current and the pending ISR, so that a record is never reported as committed if a later leader could
+//! lack it.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset,
 /// Metadata of a partition that this broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Epoch of the leader.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Version of the partition's state; grows with every change.
+    /// Version of the partition's state, incremented on every change.
     pub partition_epoch: PartitionEpoch,
-    /// All replicas, the leader among them.
+    /// All replicas, including the leader.
     pub replicas: Vec<NodeId>,
     /// In-sync replicas.
     pub isr: Vec<NodeId>,
@@ -24,26 +24,26 @@ pub struct Assignment {
     pub recovering: bool,
 }
 
-/// Data of a follower's fetch.
+/// The state that a follower reports in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetched {
     /// The follower.
     pub node: NodeId,
-    /// Epoch of its registration, if the request has it.
+    /// The follower's broker epoch, if the request includes it.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// The next offset it wants. It has all records before, as durably as it promises.
+    /// The fetch offset. The follower has all earlier records, durable according to its durability setting.
     pub offset: Offset,
-    /// First offset of its log.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// Whether it may join the ISR: registered in that epoch, not fenced, not shutting down.
+    /// Whether the follower may join the ISR: registered with that epoch, not fenced, and not shutting down.
     pub eligible: bool,
 }
 
-/// The broker has no replica of the partition, as far as this leader knows.
+/// The broker has no replica of the partition, according to this leader's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownReplica;
 
-/// Settings for in-sync replicas.
+/// Settings that govern ISR membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `min.insync.replicas`.
@@ -52,46 +52,45 @@ pub struct Rules {
     pub lag_max: Duration,
 }
 
-/// A change of the ISR that is requested from the controller.
+/// An ISR change to request from the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrRequest {
     /// This broker's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// Partition epoch that the change is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The requested ISR, each replica with the epoch of its registration if known.
+    /// The proposed ISR, with each replica's broker epoch if known.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
     /// Size of the current ISR.
     pub before: usize,
 }
 
-/// A partition after the controller has changed it.
+/// A partition's state after the controller has changed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
-    /// Epoch of the leader.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Version of the partition's state; grows with every change.
+    /// Version of the partition's state, incremented on every change.
     pub partition_epoch: PartitionEpoch,
-    /// Replicas in sync.
+    /// In-sync replicas.
     pub isr: Vec<NodeId>,
     /// Whether the leader is still recovering.
     pub recovering: bool,
 }
 
-/// The controller's response to a request.
+/// The controller's response to an ISR change request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrAnswer {
-    /// The controller has changed the partition, or it already had this state.
+    /// The controller applied the change, or the partition was already in this state.
     Changed(Changed),
-    /// The controller refused the change; a later fetch or check may request one again.
+    /// The controller rejected the change; a later fetch or check may request one again.
     Refused,
-    /// This leader's metadata is outdated; newer metadata is on its way.
+    /// This leader's metadata is stale; newer metadata will arrive.
     Stale,
 }
 
 impl IsrAnswer {
-    /// The response that an error of AlterPartition stands for; `None` if the request must be
-    /// repeated.
+    /// Maps an AlterPartition error code to a response. Returns `None` if the request must be retried.
     pub fn of_error(code: ErrorCode) -> Option<Self> {
         match code {
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => Some(Self::Refused),
@@ -110,18 +109,18 @@ impl IsrAnswer {
 struct Follower {
     node: NodeId,
     broker_epoch: Option<BrokerEpoch>,
-    /// Offset up to which it has all records; unknown until it fetches in this epoch.
+    /// The follower's log end offset; unknown until it fetches in this epoch.
     end: Option<Offset>,
     log_start: Offset,
-    /// The last time when it had all records.
+    /// The last time the follower was caught up.
     caught_up: Option<MonoTime>,
-    /// Time of its last fetch, and the end of the log at that time.
+    /// Time of the follower's last fetch, and the leader's log end offset at that time.
     last_fetch: (MonoTime, Offset),
-    /// Whether it may join the ISR.
+    /// Whether the follower may join the ISR.
     eligible: bool,
-    /// Whether it had all records recently.
+    /// Whether the follower was caught up recently.
     current: bool,
-    /// Its position at the last check of [`Leader::stuck_at`], if there were more records.
+    /// The follower's position at the last call to [`Leader::stuck_at`], if it was behind.
     waits_at: Option<Offset>,
 }
 
@@ -140,7 +139,7 @@ impl Follower {
         }
     }
 
-    /// How long it has lacked records; zero if it lacks none, or never had all.
+    /// How long the follower has been behind; zero if it is caught up or never has been.
     fn behind_for(&self, log_end: Offset, now: MonoTime) -> Duration {
         let since = self.caught_up.filter(|_| self.end != Some(log_end));
         since.map_or(Duration::ZERO, |since| now.since(since))
@@ -152,26 +151,26 @@ impl Follower {
     }
 }
 
-/// A partition that this broker leads. See the module's description.
+/// State of a partition that this broker leads. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Leader {
     own: NodeId,
     epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
-    /// End of the log at the start of the epoch.
+    /// The log end offset at the start of the epoch.
     epoch_start: Offset,
     recovering: bool,
     isr: Vec<NodeId>,
-    /// The ISR that was requested from the controller, or will be.
+    /// The ISR that has been or will be requested from the controller.
     pending: Option<Vec<NodeId>>,
     followers: Vec<Follower>,
 }
 
 impl Leader {
-    /// Starts to lead; `log_end` is the start of this epoch.
+    /// Becomes leader. `log_end` is the start offset of the new epoch.
     ///
     /// # Panics
-    /// If the ISR is not within the replicas.
+    /// If the ISR is not a subset of the replicas.
     pub fn new(own: NodeId, assignment: &Assignment, log_end: Offset, now: MonoTime) -> Self {
         let mut leader = Self {
             own,
@@ -184,26 +183,25 @@ impl Leader {
             followers: Vec::new(),
         };
         leader.set_replicas(assignment, now);
-        assert!(leader.has_all(&leader.isr), "the ISR is not within the replicas: {leader:?}");
+        assert!(leader.has_all(&leader.isr), "the ISR is not a subset of the replicas: {leader:?}");
         leader
     }
 
-    /// Applies newer metadata of the same epoch. Older metadata is ignored, because the
-    /// controller's response may have been newer.
+    /// Applies newer metadata for the same leader epoch. Older metadata is ignored, because the controller's response
+    /// may have been newer.
     ///
     /// # Panics
-    /// If the leader epoch differs: that needs a new [`Leader`]. If the ISR is not within the
-    /// replicas.
+    /// If the leader epoch differs, which requires a new [`Leader`], or if the ISR is not a subset of the replicas.
     pub fn update(&mut self, assignment: &Assignment, now: MonoTime) {
-        assert_eq!(assignment.leader_epoch, self.epoch, "another epoch is another leadership");
+        assert_eq!(assignment.leader_epoch, self.epoch, "a new leader epoch requires a new Leader");
         if assignment.partition_epoch < self.partition_epoch {
             return;
         }
         if self.partition_epoch < assignment.partition_epoch {
             self.pending = None;
         }
-        // A replica that was removed from the ISR has lost its disk or its broker. Only its next
-        // fetch shows that it is back.
+        // A replica that the controller removed from the ISR has lost its disk or its broker. Only its next fetch
+        // proves that it is back.
         let out = |node| self.isr.contains(&node) && !assignment.isr.contains(&node);
         for follower in self.followers.iter_mut().filter(|follower| out(follower.node)) {
             follower.eligible = false;
@@ -213,10 +211,10 @@ impl Leader {
         self.recovering = assignment.recovering;
         self.isr.clone_from(&assignment.isr);
         self.set_replicas(assignment, now);
-        assert!(self.has_all(&self.isr), "the ISR is not within the replicas: {self:?}");
+        assert!(self.has_all(&self.isr), "the ISR is not a subset of the replicas: {self:?}");
     }
 
-    /// Whether all of these are replicas.
+    /// Whether all of `nodes` are replicas.
     fn has_all(&self, nodes: &[NodeId]) -> bool {
         let is_follower = |node| self.followers.iter().any(|follower| follower.node == node);
         nodes.iter().all(|node| *node == self.own || is_follower(*node))
@@ -229,14 +227,14 @@ impl Leader {
                 continue;
             }
             let mut follower = Follower::new(*node);
-            // It was in sync until now, so it gets the full lag time to show that it still is.
+            // It was in sync until now, so it gets the full `replica.lag.time.max.ms` to prove that it still is.
             follower.caught_up = assignment.isr.contains(node).then_some(now);
             self.followers.reserve_exact(1);
             self.followers.push(follower);
         }
     }
 
-    /// Whether this replica is in the ISR of the controller.
+    /// Whether this replica is in the ISR committed by the controller.
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         self.isr.contains(&node)
     }
@@ -246,29 +244,29 @@ impl Leader {
         self.epoch
     }
 
-    /// End of the log at the start of this epoch. Until that offset is committed, the leader does
-    /// not know the high watermark of its predecessors.
+    /// The log end offset at the start of this epoch. Until that offset is committed, the leader does not know the
+    /// previous leaders' high watermark.
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
-    /// Lets the epoch begin no later than the log ends, after a recovery has shortened the log.
+    /// Caps the epoch start offset at the log end offset, after recovery has shortened the log.
     pub(crate) fn limit_epoch_start(&mut self, log_end: Offset) {
         self.epoch_start = self.epoch_start.min(log_end);
     }
 
-    /// Size of the ISR of the controller.
+    /// Size of the ISR committed by the controller.
     pub fn in_sync(&self) -> usize {
         self.isr.len()
     }
 
-    /// Number of replicas, with the leader.
+    /// Number of replicas, including the leader.
     pub fn replicas(&self) -> usize {
         self.followers.len() + 1
     }
 
-    /// The longest time for which a follower has lacked records; followers that never had all of
-    /// them under this leader do not count.
+    /// The longest time that any follower has been behind, ignoring followers that have never caught up with this
+    /// leader.
     pub fn lag_time(&self, log_end: Offset, now: MonoTime) -> Duration {
         let lags = self.followers.iter().map(|follower| follower.behind_for(log_end, now));
         lags.max().unwrap_or_default()
@@ -280,11 +278,11 @@ impl Leader {
         self.isr.len() < rules.min_isr.min(self.replicas())
     }
 
-    /// Handles a follower's fetch; `log_end` is the current end of the log. Returns whether the
-    /// follower's log start has moved.
+    /// Handles a follower's fetch; `log_end` is the current log end offset. Returns whether the follower's log start
+    /// offset has advanced.
     ///
     /// # Errors
-    /// If the broker has no replica.
+    /// Fails if the fetching broker has no replica.
     pub fn fetched(
         &mut self,
         fetched: &Fetched,
@@ -297,7 +295,7 @@ impl Leader {
         if log_end <= fetched.offset {
             follower.caught_up = Some(now);
         } else if follower.end.is_some() && last_end <= fetched.offset {
-            // It has read up to the end of the log at the time of its previous fetch.
+            // It has reached what was the log end offset at the time of its previous fetch.
             follower.caught_up = follower.caught_up.max(Some(last_time));
         }
         follower.last_fetch = (now, log_end);
@@ -310,9 +308,8 @@ impl Leader {
         Ok(start_moved)
     }
 
-    /// Called before records are appended at `log_end`. If the follower had all records, it was in
-    /// sync at `when`, the time of its last fetch: that did not name the partition, because its
-    /// position was the same.
+    /// Called before records are appended at `log_end`. If the follower had all records, it was caught up at `when`,
+    /// the time of its last fetch, even though that fetch omitted the partition because its position was unchanged.
     pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
         let follower = self.followers.iter_mut().find(|follower| follower.node == node);
         if let Some(follower) = follower.filter(|follower| follower.end == Some(log_end)) {
@@ -320,31 +317,31 @@ impl Leader {
         }
     }
 
-    /// Whether the leader needs no fetch of a follower that has all records: it is in the ISR, and
+    /// Whether a caught-up follower may stop fetching this partition until it changes: the follower is in the ISR, and
     /// no change is pending.
     pub fn is_settled(&self, node: NodeId) -> bool {
         self.isr.contains(&node) && self.pending.is_none() && !self.recovering
     }
 
-    /// Notes that a broker was fenced, shuts down or is gone: it cannot join the ISR until it
-    /// fetches again.
+    /// Records that a broker was fenced, is shutting down or was unregistered. It cannot join the ISR until it fetches
+    /// again.
     pub fn left(&mut self, node: NodeId) {
         for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
             follower.eligible = false;
         }
     }
 
-    /// The high watermark, if known: the lowest end of the logs of the leader (`own`, as durable as
-    /// it promises) and of all replicas that are in the ISR or about to join. With an ISR smaller
-    /// than `min.insync.replicas` it does not advance (KIP-966).
+    /// The high watermark, if known: the lowest log end offset among the leader (`leader_end`, its durable offset) and
+    /// all replicas that are in the ISR or about to join. It does not advance while the ISR is smaller than
+    /// `min.insync.replicas` (KIP-966).
     pub fn high_watermark(&self, own: Offset, rules: &Rules) -> Option<Offset> {
         if self.is_under_min_isr(rules) {
             return None;
         }
         let mut committed = own;
         for follower in &self.followers {
-            // The high watermark waits for a replica that is about to join; under load it could
-            // never catch up otherwise.
+            // The high watermark waits for a replica that is about to join; otherwise it could never catch up under
+            // load.
             let joins = follower.current && follower.eligible && follower.end.is_some();
             if joins || self.is_counted(follower.node) {
                 committed = committed.min(follower.end?);
@@ -353,19 +350,18 @@ impl Leader {
         Some(committed)
     }
 
-    /// Whether a replica is in the ISR or in the requested one.
+    /// Whether a replica is in the current or the pending ISR.
     fn is_counted(&self, node: NodeId) -> bool {
         self.isr.contains(&node) || self.pending.as_ref().is_some_and(|isr| isr.contains(&node))
     }
 
-    /// The lowest log start of all replicas on live brokers, for DeleteRecords.
+    /// The lowest log start offset of all replicas on live brokers, for DeleteRecords.
     pub fn low_watermark(&self, own: Offset, is_alive: impl Fn(NodeId) -> bool) -> Offset {
         let alive = self.followers.iter().filter(|follower| is_alive(follower.node));
         alive.map(|follower| follower.log_start).fold(own, Offset::min)
     }
 
-    /// In-sync followers that a consumer can read from at `offset` (KIP-392), with the ends of
-    /// their logs.
+    /// In-sync followers that a consumer can read from at `offset` (KIP-392), with their log end offsets.
     pub fn readable(&self, offset: Offset) -> impl Iterator<Item = (NodeId, Offset)> {
         self.followers.iter().filter_map(move |follower| {
             let end = follower.end.filter(|end| offset <= *end && follower.log_start <= offset)?;
@@ -373,8 +369,8 @@ impl Leader {
         })
     }
 
-    /// Checks whether followers have caught up with the high watermark; returns true if the
-    /// controller must be asked for a new ISR.
+    /// Checks for followers that have caught up with the high watermark. Returns true if an ISR change must be
+    /// requested.
     pub fn expand(&mut self, high_watermark: Offset) -> bool {
         if self.pending.is_some() {
             return false;
@@ -394,14 +390,14 @@ impl Leader {
         true
     }
 
-    /// Checks whether followers lag too far behind; returns true if the controller must be asked
-    /// for a new ISR. Called periodically.
+    /// Checks for followers that lag too far behind. Returns true if an ISR change must be requested. Called
+    /// periodically.
     pub fn shrink(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
         for follower in &mut self.followers {
             if follower.lags(log_end, rules, now) {
                 follower.current = false;
-                // It may still have all committed records while no new ones are committed, so only
-                // a fetch shows that it is back.
+                // It may still have all committed records while the high watermark is stalled, so only a fetch proves
+                // that it is back.
                 follower.eligible = false;
             }
         }
@@ -420,8 +416,8 @@ impl Leader {
         shrinks
     }
 
-    /// The position of a follower that has not moved since the last call, although it still fetches
-    /// and there are more records. The records sent to it may be damaged. Called periodically.
+    /// The position of a follower that has not advanced since the last call, although it is still fetching and is
+    /// behind. The records sent to it may be corrupt. Called periodically.
     pub fn stuck_at(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> Option<Offset> {
         let mut stuck = None;
         for follower in &mut self.followers {
@@ -435,7 +431,7 @@ impl Leader {
         stuck
     }
 
-    /// The pending change, to be sent or repeated.
+    /// The pending ISR change, to be sent or resent.
     pub fn request(&self) -> Option<IsrRequest> {
         let epoch_of = |node: NodeId| {
             self.followers.iter().find(|follower| follower.node == node)?.broker_epoch
@@ -449,14 +445,14 @@ impl Leader {
         })
     }
 
-    /// Handles the controller's response to `request`. Without a response the change may have been
-    /// made or not, so it stays pending and is sent again.
+    /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
+    /// so it stays pending and is resent.
     pub fn answered(&mut self, request: &IsrRequest, answer: IsrAnswer) {
         if request.leader_epoch != self.epoch || request.partition_epoch != self.partition_epoch {
             return;
         }
         match answer {
-            // An ISR with other replicas comes from newer metadata, which is on its way.
+            // An ISR with unknown replicas comes from newer metadata that has not arrived yet.
             IsrAnswer::Changed(changed)
                 if changed.leader_epoch == self.epoch && self.has_all(&changed.isr) =>
             {
@@ -525,7 +521,11 @@ mod tests {
         assert_eq!(committed(&leader, 20), Some(Offset(12)));
         fetch(&mut leader, 3, 20, 20, 1);
         assert_eq!(committed(&leader, 20), Some(Offset(15)));
-        assert_eq!(committed(&leader, 13), Some(Offset(13)), "the leader's own disk counts");
+        assert_eq!(
+            committed(&leader, 13),
+            Some(Offset(13)),
+            "the leader's own durable offset limits the high watermark"
+        );
     }
 
     #[test]
@@ -535,7 +535,11 @@ mod tests {
         assert_eq!(leader.high_watermark(Offset(20), &RULES), None);
         fetch(&mut leader, 2, 20, 20, 1);
         assert!(leader.expand(Offset(10)));
-        assert_eq!(leader.high_watermark(Offset(20), &RULES), None, "not before the answer");
+        assert_eq!(
+            leader.high_watermark(Offset(20), &RULES),
+            None,
+            "the pending ISR does not satisfy min ISR"
+        );
         let request = leader.request().unwrap();
         leader.answered(&request, changed(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
@@ -545,15 +549,15 @@ mod tests {
     fn a_follower_joins_when_it_has_all_that_is_committed() {
         let mut leader = lead(&[1, 2]);
         fetch(&mut leader, 3, 9, 20, 1);
-        assert!(!leader.expand(Offset(5)), "it lacks the start of the epoch");
+        assert!(!leader.expand(Offset(5)), "the follower has not reached the epoch start");
         fetch(&mut leader, 3, 12, 20, 1);
         assert!(!leader.expand(Offset(13)));
         assert!(leader.expand(Offset(12)));
-        assert!(!leader.expand(Offset(12)), "asked once");
+        assert!(!leader.expand(Offset(12)), "the change is requested only once");
         let request = leader.request().unwrap();
         assert_eq!(request.isr.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(request.isr[2].1, Some(BrokerEpoch(300)));
-        // The replica counts from now on, even if the controller refuses the change.
+        // The replica holds back the high watermark from now on, although the controller may still reject the change.
         fetch(&mut leader, 2, 20, 20, 1);
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(12)));
         leader.answered(&request, IsrAnswer::Refused);
@@ -566,7 +570,7 @@ mod tests {
         fetch(&mut leader, 3, 20, 20, 1);
         assert!(leader.expand(Offset(12)));
         let request = leader.request();
-        assert_eq!(leader.request(), request, "sent again as it was");
+        assert_eq!(leader.request(), request, "the same request is resent");
         leader.answered(&request.unwrap(), IsrAnswer::Stale);
         assert!(leader.request().is_some());
         leader.update(&assignment(2, &[1, 2, 3]), at(1));
@@ -579,19 +583,29 @@ mod tests {
     fn who_lags_too_long_leaves() {
         let mut leader = lead(&[1, 2, 3]);
         fetch(&mut leader, 2, 20, 20, 10);
-        assert!(!leader.shrink(Offset(20), &RULES, at(30)), "3 has its time from the start");
+        assert!(
+            !leader.shrink(Offset(20), &RULES, at(30)),
+            "follower 3 gets the full lag time from the epoch start"
+        );
         assert!(leader.shrink(Offset(20), &RULES, at(31)));
         let request = leader.request().unwrap();
         assert_eq!(request.isr.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2]);
-        assert_eq!(leader.high_watermark(Offset(20), &RULES), None, "it counts until it is out");
+        assert_eq!(
+            leader.high_watermark(Offset(20), &RULES),
+            None,
+            "follower 3 holds back the high watermark until it is removed"
+        );
         leader.answered(&request, changed(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
-        // A follower that has all records may be silent until new ones are appended.
+        // A caught-up follower need not fetch until new records are appended.
         assert!(!leader.shrink(Offset(20), &RULES, at(1000)));
         assert!(leader.shrink(Offset(21), &RULES, at(1000)));
         let request = leader.request().unwrap();
         leader.answered(&request, changed(3, &[1]));
-        assert!(!leader.expand(Offset(20)), "a silent one has all that is committed, and is away");
+        assert!(
+            !leader.expand(Offset(20)),
+            "a follower must fetch again to rejoin, even with all committed records"
+        );
         fetch(&mut leader, 2, 20, 21, 1001);
         assert!(leader.expand(Offset(20)));
     }
@@ -602,21 +616,20 @@ mod tests {
         fetch(&mut leader, 2, 10, 10, 1);
         fetch(&mut leader, 3, 9, 10, 1);
         assert!(leader.is_settled(NodeId(2)));
-        // A record is appended after minutes of silence; both followers had fetched a moment
-        // before.
+        // A record is appended after minutes of inactivity; both followers fetched just before.
         leader.kept_up(NodeId(2), Offset(10), at(299));
         leader.kept_up(NodeId(3), Offset(10), at(299));
-        assert!(leader.shrink(Offset(11), &RULES, at(300)), "3 lacked a record all the time");
+        assert!(leader.shrink(Offset(11), &RULES, at(300)), "follower 3 was behind the whole time");
         let isr: Vec<_> = leader.request().unwrap().isr.iter().map(|(node, _)| node.0).collect();
         assert_eq!(isr, [1, 2]);
-        assert!(!leader.is_settled(NodeId(2)), "a change is under way");
+        assert!(!leader.is_settled(NodeId(2)), "an ISR change is pending");
     }
 
     #[test]
     fn a_follower_under_steady_load_is_in_sync_without_ever_having_everything() {
         let mut leader = lead(&[1, 2]);
         for second in 1..100 {
-            // It always reaches the end of the log at the time of its last fetch.
+            // It always reaches what was the log end offset at its previous fetch.
             fetch(&mut leader, 2, 10 + (second - 1) * 5, 10 + second * 5, second);
         }
         assert!(!leader.shrink(Offset(600), &RULES, at(100)));
@@ -640,7 +653,11 @@ mod tests {
         let mut leader = lead(&[1, 2]);
         fetch(&mut leader, 2, 30, 20, 1);
         fetch(&mut leader, 3, 20, 20, 1);
-        assert_eq!(leader.high_watermark(Offset(30), &RULES), Some(Offset(20)), "3 is joining");
+        assert_eq!(
+            leader.high_watermark(Offset(30), &RULES),
+            Some(Offset(20)),
+            "follower 3 is joining"
+        );
         leader.left(NodeId(3));
         assert_eq!(leader.high_watermark(Offset(30), &RULES), Some(Offset(30)));
     }
@@ -651,8 +668,12 @@ mod tests {
         fetch(&mut leader, 2, 20, 20, 1);
         fetch(&mut leader, 3, 20, 20, 1);
         leader.update(&assignment(2, &[1, 2]), at(2));
-        assert!(!leader.expand(Offset(20)), "its disk may be gone");
-        assert_eq!(leader.high_watermark(Offset(30), &RULES), Some(Offset(20)), "2 decides");
+        assert!(!leader.expand(Offset(20)), "the removed follower may have lost its disk");
+        assert_eq!(
+            leader.high_watermark(Offset(30), &RULES),
+            Some(Offset(20)),
+            "follower 2 limits the high watermark"
+        );
         fetch(&mut leader, 3, 20, 20, 3);
         assert!(leader.expand(Offset(20)));
     }

@@ -1,8 +1,8 @@
-//! One replica of a partition: its log, its role and its high watermark, which change together.
+//! One replica of a partition: its log, role and high watermark, which change together.
 //!
-//! Each method that changes something is one transition. It returns what has changed, so that the
-//! caller can answer the requests that wait for it. The caller has the lock, the clock and the disk,
-//! and talks to other brokers and to the controller.
+//! Each mutating method is one state transition. It returns what has changed, so that the caller can complete the
+//! requests waiting for it. The caller owns the lock, the clock and the disk, and communicates with other brokers and
+//! the controller.
 
 mod following;
 mod leading;
@@ -19,65 +19,64 @@ use crate::{Durability, EpochEnd, Leader, Rules};
 pub use following::{CutError, FollowError, FromLeader, Truncated};
 pub use leading::TooFewInSync;
 
-/// When records of a replica are committed.
+/// The settings that determine when a replica's records are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Settings for in-sync replicas.
+    /// Settings that govern ISR membership.
     pub rules: Rules,
-    /// When a record counts as stored.
+    /// When a record is considered durable.
     pub durability: Durability,
-    /// `flush.messages`: number of unsynced records that causes a sync; `None` is no limit.
+    /// `flush.messages`: the number of unsynced records that triggers a sync; `None` means no limit.
     pub flush_messages: Option<u64>,
 }
 
-/// What a transition of a [`Replica`] has changed.
+/// The effects of a [`Replica`] state transition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[must_use = "requests may wait for these changes"]
+#[must_use = "requests may be waiting for these changes"]
 pub struct Changes {
     /// Whether records were appended.
     pub grown: bool,
-    /// The high watermark, if it has risen.
+    /// The new high watermark, if it has advanced.
     pub committed: Option<Offset>,
-    /// The records before this offset count as stored here; `None` if that was not looked at.
+    /// The offset up to which records are durable on this replica; `None` if it was not evaluated.
     pub durable: Option<Offset>,
-    /// The first offset of the log, if the leader's deletions have moved it.
+    /// The new log start offset, if deletions on the leader have advanced it.
     pub log_start: Option<Offset>,
-    /// Whether the log start of a follower has moved.
+    /// Whether a follower's log start offset has advanced.
     pub followers_start: bool,
-    /// Whether the controller must be asked for the ISR in [`Replica::isr_request`].
+    /// Whether the ISR change in [`Replica::isr_request`] must be sent to the controller.
     pub isr_wanted: bool,
 }
 
-/// Where a reader stands, compared with the log that it reads.
+/// The result of validating a reader's position against the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The log continues what the reader has.
+    /// The position is valid: the log continues from the reader's last record.
     Within,
-    /// The reader has records that the log lacks. Holds the log's largest epoch up to the last one
-    /// of the reader.
+    /// The reader has records that the log lacks. Holds the log's largest epoch at or below the reader's last epoch.
     Diverging(EpochEnd),
-    /// The log does not have the offset, or no longer knows the reader's last epoch.
+    /// The log does not contain the offset, or no longer has the reader's last epoch.
     Outside,
 }
 
-/// One replica of a partition. See the module's description.
+/// One replica of a partition. See the module documentation.
 ///
-/// Invariant: the high watermark is between the start and the end of the log.
+/// Invariant: the high watermark is between the log start offset and the log end offset.
 #[derive(Debug)]
 pub struct Replica<S: Storage> {
     log: PartitionLog<S>,
     role: Role,
     high_watermark: Offset,
     settings: Settings,
-    /// The log is about to be truncated, so that its recovery point must not be trusted.
+    /// Whether the log is about to be truncated, in which case its recovery point must not be trusted.
     to_be_cut: bool,
-    /// The only replica has just lost the leadership, and the running sync still commits its last records.
+    /// Whether this sole replica has just lost leadership, and the sync in progress will still commit its last records.
     commits_last: bool,
 }
 
 impl<S: Storage> Replica<S> {
-    /// Takes over a recovered log. `checkpoint` is the high watermark that an earlier process has
-    /// stored. If there is no other replica, all that counts as stored is committed.
+    /// Takes ownership of a recovered log. `checkpoint` is the high watermark checkpointed by an earlier process. If
+    /// there is no other replica, all durable records are committed.
     pub fn new(
         mut log: PartitionLog<S>,
         replication: &Replication,
@@ -105,28 +104,28 @@ impl<S: Storage> Replica<S> {
         &self.log
     }
 
-    /// The log, for reads and for work on its files. Records are appended, truncated and deleted
-    /// through the replica only, because the high watermark depends on them.
+    /// The log, for reads and file maintenance. Records must be appended, truncated and deleted only through the
+    /// replica, because the high watermark depends on them.
     pub fn log_mut(&mut self) -> &mut PartitionLog<S> {
         &mut self.log
     }
 
-    /// Gives the log back, to delete it.
+    /// Consumes the replica and returns its log, for deletion.
     pub fn into_log(self) -> PartitionLog<S> {
         self.log
     }
 
-    /// When records are committed.
+    /// The settings that determine when records are committed.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// The role of this broker.
+    /// This broker's role.
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The leader's state, if this broker leads.
+    /// The leader state, if this broker is the leader.
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
@@ -139,19 +138,19 @@ impl<S: Storage> Replica<S> {
         self.high_watermark
     }
 
-    /// The first offset that a reader of committed transactions may not see.
+    /// The first offset that is not visible to `read_committed` readers.
     pub fn last_stable_offset(&mut self) -> Offset {
         let unstable = self.log.first_unstable_offset(self.high_watermark);
         unstable.map_or(self.high_watermark, |unstable| unstable.min(self.high_watermark))
     }
 
-    /// Whether the high watermark is at least that of the earlier leaders. A new leader does not know
-    /// it until it has committed what it had when its epoch began (KIP-207).
+    /// Whether the high watermark is at least that of all previous leaders. A new leader cannot be sure of this until
+    /// it has committed up to the start of its epoch (KIP-207).
     pub fn knows_high_watermark(&self) -> bool {
         self.leader().is_none_or(|leader| leader.epoch_start() <= self.high_watermark)
     }
 
-    /// The records before this offset count as stored by this replica.
+    /// The offset up to which records are durable on this replica.
     pub fn durable_to(&self) -> Offset {
         let (flushed, end) = (self.log.flushed_to(), self.log.end_offset());
         if self.has_too_many_unsynced() {
@@ -161,7 +160,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whether appended records are to be synced at once.
+    /// Whether appended records must be synced immediately.
     pub fn syncs_at_once(&self) -> bool {
         self.settings.durability == Durability::Fsync || self.has_too_many_unsynced()
     }
@@ -176,14 +175,13 @@ impl<S: Storage> Replica<S> {
         if self.to_be_cut { Offset::ZERO } else { self.log.recovery_point() }
     }
 
-    /// Whether the high watermark may still rise to the end of the log, so that a producer can wait
-    /// for it: this broker leads, or the running sync commits the last records of its leadership.
+    /// Whether the high watermark may still reach the log end offset, so that a producer can wait for it: either this
+    /// broker is the leader, or the sync in progress will commit the last records that it appended as leader.
     pub fn may_commit(&self) -> bool {
         (self.leader().is_some() || self.commits_last) && !self.log.is_failed()
     }
 
-    /// Compares the log with a reader that wants `offset` next and whose last record is of the epoch
-    /// `last`, if it says so.
+    /// Validates a reader's fetch offset and, if given, the epoch of its last record against the log.
     pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> Standing {
         if let Some(last) = last {
             match self.end_of_epoch(last) {
@@ -196,7 +194,7 @@ impl<S: Storage> Replica<S> {
         if log.contains(&offset) { Standing::Within } else { Standing::Outside }
     }
 
-    /// The largest epoch of the log up to `asked` and its end, if there is one.
+    /// The log's largest epoch at or below `requested`, and its end offset, if there is one.
     pub fn end_of_epoch(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
         let found = self.log.end_offset_for_epoch(asked)?;
         Some(EpochEnd { epoch: found.epoch, end: found.end_offset })
@@ -215,7 +213,11 @@ impl<S: Storage> Replica<S> {
     /// If the leader epoch is older than the current one.
     pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
         let epoch = new.assignment.leader_epoch;
-        assert!(self.role.epoch() <= epoch, "leader epoch {epoch} after {}", self.role.epoch());
+        assert!(
+            self.role.epoch() <= epoch,
+            "leader epoch {epoch} is older than the current epoch {}",
+            self.role.epoch()
+        );
         let end = self.log.end_offset();
         let turn = self.role.follow(new, end, now);
         match turn {
@@ -232,17 +234,17 @@ impl<S: Storage> Replica<S> {
         (turn, self.settle())
     }
 
-    /// Raises the high watermark to what is committed now. The other methods do so by themselves; it
-    /// is for a caller that has changed the files of the log.
+    /// Advances the high watermark to the current committed offset. The other methods do this themselves; call it after
+    /// changing the log's files directly.
     pub fn advance(&mut self) -> Changes {
         let durable = self.durable_to();
-        // A sync that began before a truncation may end after it and cover less.
+        // A sync that started before a truncation may finish after it and cover fewer records.
         let committed = self.role.committed(durable, &self.settings.rules);
         let committed = committed.and_then(|to| self.raise(to));
         Changes { committed, durable: Some(durable), ..Changes::default() }
     }
 
-    /// Returns the new high watermark if it has risen.
+    /// Returns the new high watermark if it has advanced.
     fn raise(&mut self, to: Offset) -> Option<Offset> {
         if to <= self.high_watermark {
             return None;
@@ -252,7 +254,7 @@ impl<S: Storage> Replica<S> {
         Some(to)
     }
 
-    /// Raises the high watermark after a change of replicas, and lets followers join the ISR.
+    /// Advances the high watermark after a replica change, and lets followers join the ISR.
     fn settle(&mut self) -> Changes {
         let changes = self.advance();
         let isr_wanted = match &mut self.role {
@@ -265,7 +267,7 @@ impl<S: Storage> Replica<S> {
     /// Handles the result of a sync.
     ///
     /// # Errors
-    /// The sync failed, now or earlier: the log refuses all later changes.
+    /// Fails if this or an earlier sync failed. The log then rejects all further changes.
     pub fn complete_flush(
         &mut self,
         job: FlushJob<S>,
@@ -275,24 +277,24 @@ impl<S: Storage> Replica<S> {
         Ok(self.advance())
     }
 
-    /// Notes that the journal has made records durable; `None` if the files of the log have changed
-    /// since, and must be synced.
+    /// Records that the journal has made records durable. Returns `None` if the log's files have changed since and must
+    /// be synced.
     pub fn complete_share(&mut self, share: &Share<S::File>) -> Option<Changes> {
         let durable = self.log.complete_share(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance())
     }
 
-    /// Syncs and closes the log before a clean shutdown.
+    /// Syncs and closes the log for a clean shutdown.
     ///
     /// # Errors
-    /// The disk failed, now or earlier.
+    /// Fails if the disk fails or has failed earlier.
     pub fn close(&mut self) -> Result<Changes, LogError> {
         self.log.close()?;
         Ok(self.advance())
     }
 
-    /// Continues with the recovered log after a shortage has made it fail; see
-    /// [`PartitionLog::prepare_recovery`]. It ends earlier if a truncation was interrupted.
+    /// Installs the recovered log after a resource shortage made the old one fail; see
+    /// [`PartitionLog::prepare_recovery`]. The new log is shorter if a truncation was interrupted.
     pub fn replace_log(&mut self, recovered: PartitionLog<S>) -> Changes {
         self.log.replace_with(recovered);
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
@@ -305,8 +307,8 @@ impl<S: Storage> Replica<S> {
         self.advance()
     }
 
-    /// The end of the log, if this broker leads and only its own sync is missing to commit all
-    /// records. Kafka, which does not sync, has committed them by now.
+    /// The log end offset, if this broker is the leader and only a local sync is needed to commit all records. Kafka,
+    /// which does not sync, would have committed them by now.
     pub fn unsynced_end(&self) -> Option<Offset> {
         let end = self.log.end_offset();
         let with_sync = self.leader()?.high_watermark(end, &self.settings.rules);
@@ -314,21 +316,20 @@ impl<S: Storage> Replica<S> {
             .then_some(end)
     }
 
-    /// Deletes records before an offset, which must be committed; returns the first offset of the
-    /// log.
+    /// Deletes the records before a committed offset, and returns the new log start offset.
     ///
     /// # Errors
-    /// The offset is above the high watermark, or the log has failed.
+    /// Fails if the offset is above the high watermark or the log has failed.
     pub fn delete_records(&mut self, before: Offset) -> Result<Offset, LogError> {
         let start = self.log.delete_records(before, self.high_watermark)?;
         self.check();
         Ok(start)
     }
 
-    /// Rebuilds the start offsets of the leader epochs from the batches.
+    /// Rebuilds the leader epoch cache from the batches.
     ///
     /// # Errors
-    /// The disk failed, or a header is damaged.
+    /// Fails on a disk error or a corrupt batch header.
     pub fn recount_epochs(&mut self) -> Result<(), LogError> {
         let recounted = self.log.recount_epochs();
         if let Role::Leader(leader) = &self.role {
@@ -348,7 +349,7 @@ impl<S: Storage> Replica<S> {
         let known = self.high_watermark;
         assert!(
             start <= known && known <= end,
-            "high watermark {known} is outside of the log, {start} to {end}"
+            "high watermark {known} is outside the log range {start} to {end}"
         );
     }
 }

@@ -1,13 +1,13 @@
-//! The role of a broker for one partition: leader or follower.
+//! A broker's role for one partition: leader or follower.
 //!
-//! [`Replica`](crate::Replica) owns the log and passes in its offsets as [`LogPlace`].
+//! [`Replica`](crate::Replica) owns the log and passes in its offsets as a [`LogPlace`].
 
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset};
 
 use crate::follower::EpochEnd;
 use crate::{Assignment, Leader, Position, Rules};
 
-/// Metadata of a partition's replicas.
+/// A partition's replication metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// This broker.
@@ -25,7 +25,7 @@ impl Replication {
     }
 }
 
-/// When a record counts as stored by a replica (`ottla.durability`).
+/// When a replica considers a record durable (`ottla.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// When it is synced to disk.
@@ -35,8 +35,7 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// End of the records that count as stored, in a log that ends at `end` and is synced up to
-    /// `flushed`.
+    /// The end offset of the durable records, in a log that ends at `end` and is synced up to `flushed`.
     pub fn covered(self, flushed: Offset, end: Offset) -> Offset {
         match self {
             Self::Fsync => flushed,
@@ -45,43 +44,42 @@ impl Durability {
     }
 }
 
-/// State of a replica's log.
+/// The offset range and last epoch of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPlace {
-    /// First offset.
+    /// The log start offset.
     pub start: Offset,
-    /// Next offset.
+    /// The log end offset.
     pub end: Offset,
-    /// Epoch of the last record, or of a later leadership without records.
+    /// The latest leader epoch in the log, even if it has no records.
     pub last_epoch: Option<LeaderEpoch>,
 }
 
-/// Role of this broker for the partition.
+/// This broker's role for the partition.
 #[derive(Clone, Debug)]
 pub enum Role {
     /// This broker is the leader.
     Leader(Leader),
     /// Another broker is the leader, or there is none.
     Follower {
-        /// Epoch of the leader.
+        /// The leader epoch.
         epoch: LeaderEpoch,
         /// The leader, if there is one.
         leader: Option<NodeId>,
-        /// There is no leader and no other replica, so that all durable records are committed.
+        /// Whether there is no leader and no other replica, in which case all durable records are committed.
         alone: bool,
-        /// Number of committed records that this broker lacks, once the leader has sent its high
-        /// watermark.
+        /// Number of committed records that this replica is missing; known once the leader has sent its high watermark.
         lag: Option<u64>,
     },
 }
 
-/// Change of a role by newer metadata.
+/// A role transition caused by newer metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// Remains the leader in the same epoch.
     LeadsOn,
-    /// Becomes the leader. The log gets the epoch and its start offset before anything is appended,
-    /// so that followers with records of a later epoch find out where to truncate.
+    /// Becomes the leader. The log records the epoch and its start offset before anything is appended, so that
+    /// followers with records of a later epoch can find out where to truncate.
     Leads,
     /// Follows another broker, or waits for a leader.
     Follows {
@@ -91,7 +89,7 @@ pub enum Turn {
 }
 
 impl Role {
-    /// The role for a log that ends at `end`.
+    /// Creates the role for a log that ends at `end`.
     pub fn new(replication: &Replication, end: Offset, now: MonoTime) -> Self {
         let Replication { own, leader, assignment } = replication;
         let epoch = assignment.leader_epoch;
@@ -118,7 +116,7 @@ impl Role {
         if new.leads() { Turn::Leads } else { Turn::Follows { led } }
     }
 
-    /// Epoch of the leader.
+    /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Leader(leader) => leader.epoch(),
@@ -126,7 +124,7 @@ impl Role {
         }
     }
 
-    /// The other broker that leads, if any, and its epoch; `None` if this broker is the leader.
+    /// The leader, if any, and the leader epoch. Returns `None` if this broker is the leader.
     pub fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
         match self {
             Self::Leader(_) => None,
@@ -134,7 +132,7 @@ impl Role {
         }
     }
 
-    /// Number of committed records that this broker lacks.
+    /// Number of committed records that this replica is missing.
     pub fn lag(&self) -> u64 {
         match self {
             Self::Leader(_) => 0,
@@ -142,8 +140,8 @@ impl Role {
         }
     }
 
-    /// Whether a replication quota may delay the follower. One in the ISR is never delayed, because
-    /// it could drop out.
+    /// Whether a replication quota may throttle the follower. A follower in the ISR is never throttled, because it
+    /// could drop out.
     pub fn may_hold_up(&self, follower: NodeId) -> bool {
         match self {
             Self::Leader(leader) => !leader.is_in_sync(follower),
@@ -160,8 +158,8 @@ impl Role {
         }
     }
 
-    /// The high watermark, as far as this broker can tell by itself; `own` is the end of its
-    /// durable records.
+    /// The high watermark, if this broker can determine it locally. `durable_end` is the end offset of its durable
+    /// records.
     pub fn committed(&self, own: Offset, rules: &Rules) -> Option<Offset> {
         match self {
             Self::Leader(leader) => leader.high_watermark(own, rules),
@@ -169,7 +167,7 @@ impl Role {
         }
     }
 
-    /// The position for a fetch from `from`; `None` if this broker does not follow it.
+    /// The position for a fetch from `from`. Returns `None` if this broker is not following it.
     pub fn position(&self, from: NodeId, log: &LogPlace) -> Option<Position> {
         match self {
             Self::Follower { epoch, leader: Some(led), .. } if *led == from => Some(Position {
@@ -182,19 +180,18 @@ impl Role {
         }
     }
 
-    /// Whether the response to a fetch is still valid: the broker follows in the same epoch, and
-    /// the end of its log has not changed.
+    /// Whether the response to a fetch is still valid: this broker is still a follower in the same epoch, and its log
+    /// end offset has not changed.
     pub fn awaits(&self, sent: &Position, end: Offset) -> bool {
         let follows = matches!(self, Self::Follower { epoch, alone: false, .. } if *epoch == sent.leader_epoch);
         follows && sent.offset == end
     }
 }
 
-/// Compares the leader epoch in a request with the current one (KIP-320); a request without an
-/// epoch is valid.
+/// Validates a request's leader epoch against the current one (KIP-320). A request without an epoch is valid.
 ///
 /// # Errors
-/// If the sender's metadata is older or newer.
+/// Fails if the request's epoch is older or newer.
 pub fn check_epoch(ours: LeaderEpoch, theirs: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
     match theirs {
         Some(theirs) if theirs < ours => Err(ErrorCode::FencedLeaderEpoch),
@@ -203,8 +200,8 @@ pub fn check_epoch(ours: LeaderEpoch, theirs: Option<LeaderEpoch>) -> Result<(),
     }
 }
 
-/// Whether a reader has records that this log lacks. Its last record is of epoch `last`, it wants
-/// `offset` next, and `known` is the end of that epoch in this log.
+/// Whether a reader has records that this log lacks. `last` is the epoch of the reader's last record, `offset` is its
+/// fetch offset, and `epoch_end` is the end of that epoch in this log.
 pub fn diverges(last: LeaderEpoch, offset: Offset, known: EpochEnd) -> bool {
     known.epoch < last || known.end < offset
 }

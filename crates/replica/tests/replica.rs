@@ -1,4 +1,4 @@
-//! One replica on a simulated disk: what its transitions change, and what they refuse.
+//! Tests one replica on a simulated disk: the effects of its state transitions, and what they reject.
 #![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
 
 use std::path::Path;
@@ -18,7 +18,7 @@ use ottla_types::{
 
 const NOW: WallTime = WallTime::from_millis(1);
 
-/// Metadata as node 1 sees it; the ISR has all replicas.
+/// Metadata as seen by node 1, with all replicas in the ISR.
 fn led_by(leader: Option<u32>, epoch: u32, replicas: &[u32]) -> Replication {
     let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
     let assignment = Assignment {
@@ -109,7 +109,10 @@ fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
     assert_eq!(follower.recovery_point(), Offset(0));
     let truncated = follower.truncate(&sent, to, NOW).unwrap();
     assert_eq!((truncated.before, truncated.end, truncated.lost), (Offset(4), Offset(0), 0));
-    assert!(matches!(follower.truncate(&sent, to, NOW), Err(CutError::Moved)), "the log has moved");
+    assert!(
+        matches!(follower.truncate(&sent, to, NOW), Err(CutError::Moved)),
+        "the log end offset has changed"
+    );
 }
 
 #[test]

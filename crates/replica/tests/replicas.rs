@@ -1,8 +1,8 @@
-//! Three replicas with the real state machines, a controller, and a network that loses, delays and
-//! reorders messages. Records that a reader has seen as committed must stay, on every replica.
+//! Simulates three replicas with the real state machines, a controller, and a network that drops, delays and reorders
+//! messages. Records that a reader has seen as committed must be preserved on every replica.
 //!
-//! Logs are lists in memory and always durable; crate `log` tests crashes. Elections are clean. A
-//! failure prints the seed that repeats it.
+//! Logs are in-memory lists and always durable; the `log` crate tests crashes. Elections are clean. A failure prints
+//! the seed that reproduces it.
 #![allow(clippy::indexing_slicing, reason = "indexes into the test's own lists")]
 #![allow(clippy::cast_possible_truncation, reason = "logs are short")]
 
@@ -63,7 +63,7 @@ impl Log {
     }
 }
 
-/// State of the partition in the controller.
+/// The controller's state of the partition.
 #[derive(Clone)]
 struct State {
     leader: Option<NodeId>,
@@ -82,15 +82,15 @@ struct Node {
     id: NodeId,
     log: Log,
     high_watermark: Offset,
-    /// Offset up to which its committed records were checked.
+    /// Offset up to which the node's committed records have been checked.
     looked: usize,
     up: bool,
-    /// Number of the controller's states that it has applied.
+    /// Index of the last controller state that the node has applied.
     seen: usize,
     role: Role,
     /// Whether a fetch is in progress.
     fetching: bool,
-    /// Number of its starts; responses to an earlier process are dropped.
+    /// Incremented on each crash, so that responses to an earlier process are dropped.
     life: u32,
 }
 
@@ -116,7 +116,7 @@ struct World {
     /// The committed record at each offset, as readers have seen it.
     committed: Vec<Record>,
     next_value: u64,
-    /// Most records in one write.
+    /// Maximum number of records per write.
     burst: u64,
     calm: bool,
 }
@@ -176,11 +176,11 @@ impl World {
     }
 
     fn state(&self) -> &State {
-        self.states.last().expect("there is always one")
+        self.states.last().expect("there is always at least one state")
     }
 
     fn produce(&mut self, at: usize) {
-        // Often more records than one fetch returns, so that followers lag for long.
+        // Often more records than one fetch returns, so that followers lag for a long time.
         let count = 1 + self.random.below(self.burst);
         let Node { up: true, role: Role::Leader(leader), log, .. } = &mut self.nodes[at] else {
             return;
@@ -217,7 +217,7 @@ impl World {
         let message = self.network.swap_remove(at);
         let lost = !self.calm && self.random.once_in(10);
         match message {
-            // If the response is lost, the follower gives up after a while.
+            // If a message is lost, the follower's fetch eventually times out.
             Message::Fetch { from, life, .. } | Message::Fetched { to: from, life, .. } if lost => {
                 if self.nodes[from].life == life {
                     self.nodes[from].fetching = false;
@@ -243,7 +243,7 @@ impl World {
         }
     }
 
-    /// Handles a fetch on the leader; `None` stands for an error.
+    /// Handles a fetch on the leader. `None` represents an error response.
     fn serve(&mut self, from: usize, to: NodeId, at: &Position) -> Option<Answer> {
         let (rules, now) = (self.rules, self.now);
         let from = self.nodes[from].id;
@@ -299,14 +299,14 @@ impl World {
             }
             Some(Answer::Diverging(leaders)) => {
                 let to = truncation(leaders, node.log.end(), |epoch| node.log.end_of(epoch));
-                assert!(node.high_watermark <= to, "committed records are given up");
+                assert!(node.high_watermark <= to, "committed records would be truncated");
                 node.log.truncate(to);
                 node.looked = node.looked.min(to.0 as usize);
             }
         }
     }
 
-    /// Handles a change of the ISR on the controller.
+    /// Handles an ISR change request on the controller.
     fn alter(&mut self, from: usize, request: &IsrRequest) -> Option<IsrAnswer> {
         let state = self.state();
         if state.leader != Some(NODES[from]) || state.leader_epoch != request.leader_epoch.0 {
@@ -362,7 +362,7 @@ impl World {
         node.up = false;
         node.fetching = false;
         node.life += 1;
-        // The checkpoint of the high watermark may be outdated.
+        // The checkpointed high watermark may be stale.
         node.high_watermark = Offset(self.random.below(node.high_watermark.0 + 1));
     }
 
@@ -390,7 +390,7 @@ impl World {
         take_role(node, state, now);
     }
 
-    /// Lets the controller notice that a node is dead, or believe so.
+    /// Lets the controller detect and fence a node that is down.
     fn notice(&mut self, at: usize) {
         if !self.nodes[at].up {
             self.fence(self.nodes[at].id);
@@ -416,7 +416,7 @@ impl World {
         self.states.push(state);
     }
 
-    /// Checks that the node's committed records are the ones that all readers have seen.
+    /// Checks that the node's committed records match those that readers have seen.
     fn look(&mut self, at: usize) {
         let rules = self.rules;
         let node = &mut self.nodes[at];
@@ -428,7 +428,7 @@ impl World {
         {
             node.high_watermark = node.high_watermark.max(to);
         }
-        assert!(node.high_watermark <= node.log.end(), "committed and not there");
+        assert!(node.high_watermark <= node.log.end(), "the high watermark is beyond the log end");
         let news = node.log.records.iter().enumerate().take(node.high_watermark.0 as usize);
         for (offset, record) in news.skip(node.looked) {
             match self.committed.get(offset) {
@@ -439,15 +439,14 @@ impl World {
         node.looked = node.looked.max(node.high_watermark.0 as usize);
     }
 
-    /// Starts all nodes and repairs the network: all replicas must become equal, with all committed
-    /// records.
+    /// Starts all nodes and repairs the network, then checks that all replicas converge and have all committed records.
     fn heal(&mut self) {
         (0..self.nodes.len()).for_each(|at| self.start(at));
         self.calm = true;
         for _ in 0..STEPS {
             self.step();
         }
-        // There are no new records; the existing ones must reach all replicas.
+        // Stop producing; the existing records must reach all replicas.
         for _ in 0..4 * STEPS {
             for at in 0..self.nodes.len() {
                 self.read_metadata(at);
@@ -459,10 +458,15 @@ impl World {
         }
         for node in &self.nodes {
             assert_eq!(node.log.records, self.nodes[0].log.records, "replicas differ");
-            assert_eq!(node.high_watermark, node.log.end(), "not all of {} is committed", node.id);
+            assert_eq!(
+                node.high_watermark,
+                node.log.end(),
+                "node {} has uncommitted records",
+                node.id
+            );
         }
         assert_eq!(self.committed, self.nodes[0].log.records);
-        assert_eq!(self.state().isr.len(), NODES.len(), "not all are in sync again");
+        assert_eq!(self.state().isr.len(), NODES.len(), "not all replicas rejoined the ISR");
     }
 }
 

@@ -1,10 +1,10 @@
-//! Tables that are part of the program, to look up messages at run time.
+//! Schema tables compiled into the binary, for looking up message definitions at run time.
 
 use std::sync::OnceLock;
 
 use crate::table::{Message, parse};
 
-/// A table that is parsed when it is first used.
+/// A schema table that is parsed on first use.
 #[derive(Debug)]
 pub struct Table {
     text: &'static str,
@@ -12,8 +12,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// The table with this text, such as `ottla_metadata::SCHEMA`. A table that cannot be parsed has no messages;
-    /// `cargo xtask codegen` refuses it.
+    /// Creates a table from its source text, such as `ottla_metadata::SCHEMA`. A table that fails to parse has no
+    /// messages; `cargo xtask codegen` rejects such tables.
     pub const fn new(text: &'static str) -> Self {
         Self { text, messages: OnceLock::new() }
     }

@@ -1,6 +1,6 @@
-//! Messages as JSON, decoded by their table.
+//! Decodes messages to JSON using their schema table.
 //!
-//! It only reads: programs write messages with the generated code.
+//! There is no encoder here: messages are encoded by the generated code.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,22 +11,22 @@ use serde_json::{Map, Value};
 
 use crate::table::{Field, Message, Type};
 
-/// Which fields the JSON of a message has, and how they are written.
+/// Which fields a message's JSON includes, and how they are formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonStyle {
-    /// As Kafka's converters write it: names such as `topicId`, bytes in base64. Fields that the version lacks and
-    /// tagged fields with default values are left out.
+    /// The format of Kafka's JSON converters: names such as `topicId`, and bytes in base64. Fields absent from the
+    /// version, and tagged fields with default values, are omitted.
     Kafka,
-    /// As `ottla metadata dump` writes it: names such as `topic_id`, and all fields, with their defaults if the version
-    /// lacks them. Bytes and floating-point numbers are texts, and no text has control characters.
+    /// The format of `ottla metadata dump`: names such as `topic_id`, and all fields, with defaults for those absent
+    /// from the version. Bytes and floating-point numbers are strings, and control characters are escaped.
     Ottla,
 }
 
 impl Message {
-    /// Reads one in this version.
+    /// Decodes one message of this version from `reader` to JSON.
     ///
     /// # Errors
-    /// When the bytes are no such message.
+    /// Fails if the bytes are not a valid encoding of the message.
     pub fn read_json(
         &self,
         version: i16,
@@ -153,7 +153,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// The value of a field that is not there.
+    /// The default value of an absent field.
     fn default_of(&self, field: &Field) -> Value {
         let default = field.default.as_deref();
         if default == Some("null") {
@@ -177,7 +177,7 @@ impl Decoder<'_> {
     }
 }
 
-/// A text in which letters that a terminal does not show are replaced by escapes such as `\0` and `\u{7}`.
+/// Replaces non-printable characters with escapes such as `\0` and `\u{7}`.
 fn printable_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut letters = text.escape_debug();
@@ -193,7 +193,7 @@ fn printable_text(text: &str) -> String {
     out
 }
 
-/// Bytes as a text, those outside of ASCII as `\xNN`.
+/// Formats bytes as a string, escaping those outside printable ASCII as `\xNN`.
 fn printable_bytes(bytes: &[u8]) -> String {
     let mut text = String::new();
     for byte in bytes {
@@ -219,7 +219,7 @@ fn len(compact: bool, reader: &mut Reader, width: Width) -> Result<Option<usize>
         Width::Short => i64::from(reader.i16(FIELD)?),
         Width::Long => i64::from(reader.i32(FIELD)?),
     };
-    // An array cannot have more items than bytes are left.
+    // An array cannot have more elements than there are bytes remaining.
     let len = usize::try_from(len).ok();
     match len.filter(|len| reader.remaining() < *len) {
         Some(len) => reader.skip(FIELD, len).map(|()| None),
@@ -227,14 +227,14 @@ fn len(compact: bool, reader: &mut Reader, width: Width) -> Result<Option<usize>
     }
 }
 
-/// Width of a length that is not a varint.
+/// The width of a length prefix that is not a varint.
 #[derive(Clone, Copy)]
 enum Width {
     Short,
     Long,
 }
 
-/// The name of a field in errors.
+/// The placeholder field name in decode errors.
 const FIELD: &str = "a field";
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! The schema tables under `crates/*/schemas`: their parser, and messages as JSON by their table.
+//! Parses the schema tables under `crates/*/schemas`, and uses them to decode messages to JSON.
 //!
-//! `cargo xtask codegen` writes the Rust of every message from the same tables. Programs that know a message when they
-//! are compiled use that code; this crate is for dumps, generators and tests.
+//! `cargo xtask codegen` generates the Rust code for every message from the same tables. Code that knows the message
+//! type at compile time uses the generated code; this crate is for dump tools, generators and tests.
 
 #![doc = include_str!("../README.md")]
 

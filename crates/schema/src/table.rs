@@ -1,29 +1,30 @@
-//! Parses the schema tables: one block for each message, one line for each field, nested by two spaces.
+//! Parses the schema tables: one block per message, one line per field, and two spaces of indentation per nesting
+//! level.
 //!
-//! The head of each table under `crates/*/schemas` describes the format.
+//! The header comment of each table under `crates/*/schemas` describes the format.
 
 use std::num::ParseIntError;
 
-/// A line of a table that is invalid.
+/// An invalid line in a schema table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, {text:?}: {reason}")]
 pub struct SchemaError {
-    /// Line number, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// The line.
+    /// The text of the line.
     pub text: String,
-    /// What is wrong with it.
+    /// Why the line is invalid.
     pub reason: String,
 }
 
-/// The reason why a line is invalid.
+/// The result of parsing part of a line; the error is the reason why the line is invalid.
 type Parsed<T> = Result<T, String>;
 
 fn number<T: std::str::FromStr<Err = ParseIntError>>(text: &str) -> Parsed<T> {
     text.parse().map_err(|error| format!("{text:?}: {error}"))
 }
 
-/// An inclusive range of versions; without an upper end, `high` is `i16::MAX`.
+/// An inclusive range of versions; `high` is `i16::MAX` if the range is open-ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// First version.
@@ -33,7 +34,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// No version at all.
+    /// The empty range.
     pub const NONE: Self = Self { low: i16::MAX, high: i16::MIN };
 
     fn parse(text: &str) -> Parsed<Self> {
@@ -52,7 +53,7 @@ impl Versions {
         self.low <= version && version <= self.high
     }
 
-    /// Versions that are in both ranges.
+    /// The intersection of the two ranges.
     pub fn within(self, outer: Self) -> Self {
         Self { low: self.low.max(outer.low), high: self.high.min(outer.high) }
     }
@@ -95,7 +96,7 @@ impl Type {
         }
     }
 
-    /// Name of the struct that it contains, if there is one.
+    /// The name of this struct type, or of an array's struct element type.
     pub fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Plain(_) => None,
@@ -105,14 +106,14 @@ impl Type {
     }
 }
 
-/// One field.
+/// A field definition.
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// Name as Kafka spells it.
+    /// The name in Kafka's schema.
     pub name: String,
-    /// Its type.
+    /// The field's type.
     pub ty: Type,
-    /// Versions that have it.
+    /// The versions that include the field.
     pub versions: Versions,
     /// Versions in which it may be null.
     pub nullable: Versions,
@@ -120,7 +121,7 @@ pub struct Field {
     pub tag: Option<(u32, Versions)>,
     /// Default value, as in the table.
     pub default: Option<String>,
-    /// Whether a value is dropped in versions without the field; otherwise it is an error.
+    /// Whether encoding silently drops the value in versions without the field, instead of failing.
     pub ignorable: bool,
     /// Whether the field keeps its non-flexible encoding in flexible versions.
     pub classic: bool,
@@ -128,29 +129,29 @@ pub struct Field {
     pub few: bool,
 }
 
-/// A struct: the message itself or one inside it.
+/// A struct definition: the message itself or a nested struct.
 #[derive(Clone, Debug)]
 pub struct Struct {
-    /// Name as Kafka spells it.
+    /// The name in Kafka's schema.
     pub name: String,
     /// Fields in wire order.
     pub fields: Vec<Field>,
 }
 
-/// One message.
+/// A message definition.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// Name as Kafka spells it.
+    /// The name in Kafka's schema.
     pub name: String,
-    /// request, response, header, data, metadata, coordinator-key, coordinator-value.
+    /// One of `request`, `response`, `header`, `data`, `metadata`, `coordinator-key` or `coordinator-value`.
     pub kind: String,
     /// API key or record id.
     pub key: Option<i16>,
-    /// Versions that exist.
+    /// The valid versions.
     pub versions: Versions,
-    /// First flexible version, if any.
+    /// The flexible versions, if any.
     pub flexible: Versions,
-    /// Kinds of listeners that serve the API: `broker`, `controller`.
+    /// The listener types that serve the API: `broker`, `controller`.
     pub listeners: Vec<String>,
     /// Whether the highest version is not stable yet.
     pub latest_unstable: bool,
@@ -159,13 +160,13 @@ pub struct Message {
 }
 
 impl Field {
-    /// Its name in JSON, as Kafka's converters write it: `topicId`.
+    /// The field's name in Kafka's JSON converters, such as `topicId`.
     pub fn json_name(&self) -> String {
         let (first, rest) = self.name.split_at_checked(1).unwrap_or(("", &self.name));
         format!("{}{rest}", first.to_lowercase())
     }
 
-    /// Its name in generated code: `topic_id`.
+    /// The field's name in generated code, such as `topic_id`.
     pub fn rust_name(&self) -> String {
         rust_name(&self.name)
     }
@@ -178,13 +179,13 @@ impl Message {
     }
 }
 
-/// Reads a whole table.
+/// Parses a schema table.
 ///
 /// # Errors
-/// The first invalid line.
+/// Returns an error for the first invalid line.
 pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
     let mut messages: Vec<Message> = Vec::new();
-    // Structs whose fields are being read, as (indentation of the fields, position in the message).
+    // The stack of open structs, as (indentation of their fields, index in `Message::structs`).
     let mut open: Vec<(usize, usize)> = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let trimmed = line.trim_start();
@@ -197,7 +198,7 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
             reason,
         })?;
     }
-    // Kafka keeps the tables of removed APIs and fields, without any version.
+    // Kafka keeps the definitions of removed APIs and fields, with no valid versions.
     messages.retain(|message| !message.versions.is_empty());
     for message in &mut messages {
         let versions = message.versions;
@@ -223,24 +224,24 @@ fn add_line(messages: &mut Vec<Message>, open: &mut Vec<(usize, usize)>, line: &
         *open = vec![(2, 0)];
         return Ok(());
     }
-    let message = messages.last_mut().ok_or("a field before the first message")?;
+    let message = messages.last_mut().ok_or("field before the first message")?;
     while open.last().is_some_and(|(level, _)| *level > indent) {
         open.pop();
     }
     if words.first() == Some(&"struct") {
-        let name = words.get(1).ok_or("a struct without a name")?;
+        let name = words.get(1).ok_or("struct has no name")?;
         open.push((indent + 2, new_struct(message, name)));
         return Ok(());
     }
     let field = field(&words)?;
-    let (_, place) = *open.last().ok_or("a field outside of any struct")?;
+    let (_, place) = *open.last().ok_or("field outside any struct")?;
     if let Some(name) = field.ty.struct_name() {
-        // Its fields may follow, indented by two more spaces; a shared struct is defined later.
+        // The struct's fields may follow, indented by two more spaces; a shared struct is defined later.
         let inner = message.structs.iter().position(|inner| inner.name == name);
         let inner = inner.unwrap_or_else(|| new_struct(message, name));
         open.push((indent + 2, inner));
     }
-    message.structs.get_mut(place).ok_or("a field outside of any struct")?.fields.push(field);
+    message.structs.get_mut(place).ok_or("field outside any struct")?.fields.push(field);
     Ok(())
 }
 
@@ -253,7 +254,9 @@ fn new_struct(message: &mut Message, name: &str) -> usize {
 }
 
 fn message(words: &[&str]) -> Parsed<Message> {
-    let [first, name, kind, attributes @ ..] = words else { return Err("too short".to_owned()) };
+    let [first, name, kind, attributes @ ..] = words else {
+        return Err("expected `message NAME KIND`".to_owned());
+    };
     if *first != "message" {
         return Err("expected a message".to_owned());
     }
@@ -283,7 +286,9 @@ fn message(words: &[&str]) -> Parsed<Message> {
 }
 
 fn field(words: &[&str]) -> Parsed<Field> {
-    let [name, ty, versions, attributes @ ..] = words else { return Err("too short".to_owned()) };
+    let [name, ty, versions, attributes @ ..] = words else {
+        return Err("expected `NAME TYPE VERSIONS`".to_owned());
+    };
     let mut field = Field {
         name: (*name).to_owned(),
         ty: Type::parse(ty),

@@ -1,4 +1,5 @@
-//! Random messages of all tables, read as JSON. What is expected comes from the interpreter that checks generated code.
+//! Decodes random messages from all tables to JSON. The expected values come from the schema interpreter that also
+//! checks the generated code.
 
 use bytes::Bytes;
 use ottla_codec::Reader;

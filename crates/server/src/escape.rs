@@ -1,4 +1,4 @@
-//! Keeps each event of the text log on one line, whatever clients have put into its names.
+//! Keeps each event of the text log on one line, even if client-supplied names contain control characters.
 
 use std::fmt::{self, Write};
 
@@ -6,7 +6,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-/// The usual format of fields, with control characters escaped as in Rust's string literals.
+/// The default field format, with control characters escaped as in Rust string literals.
 pub(crate) struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
@@ -20,7 +20,7 @@ struct Escaping<W>(W);
 impl<W: Write> Write for Escaping<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         text.chars().try_for_each(|char| match char {
-            // Some readers take Unicode's line and paragraph separators for line ends.
+            // Some log viewers treat Unicode's line and paragraph separators as line breaks.
             '\u{2028}' | '\u{2029}' => write!(self.0, "{}", char.escape_unicode()),
             _ if char.is_control() => write!(self.0, "{}", char.escape_default()),
             _ => self.0.write_char(char),

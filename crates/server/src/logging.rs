@@ -1,7 +1,7 @@
-//! Logging of a node: to stderr, as text or as one JSON object on each line.
+//! Node logging to stderr, as text or as one JSON object per line.
 //!
 //! `OTTLA_LOG` (or `RUST_LOG`) sets the levels, as in `info,ottla_log=debug`; the default is info, which logs little.
-//! Levels can be changed while the node runs ([`Levels`]).
+//! Levels can be changed at runtime ([`Levels`]).
 
 use std::collections::BTreeMap;
 use std::str::FromStr as _;
@@ -16,7 +16,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::escape::EscapedFields;
 
-/// Loggers beside the root: the audit log, and the crates that log.
+/// Loggers other than the root logger: the audit logger, and the crates that log.
 const LOGGERS: &[&str] = &[
     AUDIT_LOGGER,
     "ottla_broker",
@@ -29,7 +29,7 @@ const LOGGERS: &[&str] = &[
     "raft",
 ];
 
-/// Starts logging; a second call changes nothing.
+/// Initializes logging; a second call has no effect.
 pub(crate) fn start(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let first = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {
         let text = std::env::var(name).ok().filter(|text| !text.trim().is_empty())?;
@@ -45,12 +45,12 @@ pub(crate) fn start(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
         }
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
-    // This fails only if logging was started before.
+    // This fails only if logging is already initialized.
     let _ = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init();
     Arc::new(Levels { first, handle, changed: Mutex::default() })
 }
 
-/// Levels of the loggers: the initial ones, and those that were changed since.
+/// Logger levels: the initial levels, and the overrides set at runtime.
 struct Levels<S> {
     first: Targets,
     handle: reload::Handle<Targets, S>,
@@ -102,7 +102,7 @@ where
             None => changed.remove(logger),
         };
         if let Err(error) = self.handle.reload(self.targets(&changed)) {
-            tracing::error!(%error, "the level of a logger cannot be changed");
+            tracing::error!(%error, "failed to change the log level");
         }
     }
 }

@@ -1,9 +1,13 @@
-//! The binary `ottla`: arguments, start, signals, exit code.
+//! The `ottla` binary: argument parsing, startup, signal handling and exit codes.
 //!
-//! Crate `ottla_cli` implements the commands for a cluster, `ottla_devcluster` runs several nodes for `ottla dev`.
-//! Commands that run one node, or write its files, are in this crate.
+//! The `ottla_cli` crate implements the commands that talk to a cluster, and `ottla_devcluster` runs several nodes for
+//! `ottla dev`. This crate contains the commands that run a single node or write its files.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command talks to its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line program prints to the terminal"
+)]
 
 mod escape;
 mod logging;
@@ -45,10 +49,10 @@ fn main() -> ExitCode {
     })
 }
 
-/// Runs a command, which returns its exit code.
+/// Runs a command to completion and returns its exit code.
 fn block_on(command: impl Future<Output = u8>) -> ExitCode {
     let Ok(runtime) = tokio::runtime::Builder::new_multi_thread().enable_all().build() else {
-        eprintln!("error: the system gives no threads");
+        eprintln!("error: failed to start the async runtime's threads");
         return ExitCode::FAILURE;
     };
     let code = runtime.block_on(command);

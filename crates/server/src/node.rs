@@ -11,13 +11,13 @@ use crate::logging;
 use crate::refusal::{Ports, not_started};
 use crate::signals::Stop;
 
-/// Time limit of a shutdown; connections that are still open then are closed.
+/// Shutdown timeout; connections that are still open after it are closed.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// With a lower limit of open files than this there is a warning.
+/// A warning is logged if the open-file limit is below this.
 const FILES_FEW: u64 = 4096;
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a shutdown signal.
 pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
     let levels = logging::start(args.log_format, "info");
     if let Some(parent) = args.parent {
@@ -33,8 +33,8 @@ pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
         tracing::warn!("{notice}");
     }
     let mut options = StartOptions::new(loaded);
-    // Without a file this is a first try, so empty directories are formatted. A configured node is formatted
-    // explicitly.
+    // Without a config file the user is trying Ottla out, so empty directories are formatted. A configured node must be
+    // formatted explicitly.
     options.format = args.file.is_none();
     options.cluster_id = ottla_cli::given_cluster_id();
     options.formatting = crate::storage::format_arguments(&options.loaded.config)?;
@@ -42,7 +42,7 @@ pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
     let Some(node) = start(options, Ports::Configured, &mut stop).await? else {
         return Ok(Exit::Interrupted);
     };
-    tell_systemd("STATUS=waiting for the controllers, and reading the logs");
+    tell_systemd("STATUS=waiting for the controllers and loading logs");
     for (name, address) in node.addresses() {
         tracing::info!("listening on {address} ({name})");
     }
@@ -60,7 +60,8 @@ pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
 
 fn announce_ready(node: &Node) {
     tracing::info!(cluster_id = node.cluster_id(), "ready");
-    // For programs that wait for a line of Kafka's log, as Testcontainers does. No level of the log may hide it.
+    // For programs that wait for a line in Kafka's log, such as Testcontainers. It is printed regardless of the log
+    // level.
     if let Some(line) = std::env::var("OTTLA_READY_LINE").ok().filter(|line| !line.is_empty()) {
         let _ = writeln!(std::io::stdout(), "{line}");
     }
@@ -69,27 +70,27 @@ fn announce_ready(node: &Node) {
 
 fn tell_systemd(state: &str) {
     if let Err(error) = ottla_sys::tell_service_manager(state) {
-        tracing::warn!(%error, "systemd cannot be told of the node's state (NOTIFY_SOCKET)");
+        tracing::warn!(%error, "failed to notify systemd of the node's state (NOTIFY_SOCKET)");
     }
 }
 
-/// Delays syncs as `ottla dev` orders it through the standard input.
+/// Applies the fsync delays that `ottla dev` sends on standard input.
 fn slow_disk() {
     ottla_devcluster::read_sync_delays(std::io::stdin().lock(), |delay| {
         let millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(millis, "each sync takes longer");
+        tracing::info!(millis, "delaying each fsync");
         ottla_log::delay_syncs(delay);
     });
 }
 
-/// Runs a throw-away cluster until it is told to stop.
+/// Runs a development cluster until it receives a shutdown signal.
 pub(crate) async fn dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
     let stop = Stop::new()?;
     let data = Data::new(args.data.clone())?;
     ottla_devcluster::run(&args, &data.path, stop.messages(), crate::storage::format_static).await
 }
 
-/// Runs a throw-away node until it is told to stop.
+/// Runs a development node until it receives a shutdown signal.
 pub(crate) async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let levels = logging::start(ottla_cli::LogFormat::Text, "warn");
     let mut stop = Stop::new()?;
@@ -121,15 +122,15 @@ pub(crate) async fn dev(args: DevArgs) -> Result<Exit, Failure> {
 }
 
 fn given_up(reason: &str) -> Failure {
-    tracing::error!("{reason}; the process ends");
+    tracing::error!("{reason}; exiting");
     Failure::new(Exit::Failed, reason).with_hint(
-        "What was acknowledged is on disk: remove the cause, then start again. A disk that fails can \
-         be taken out of log.dirs.",
+        "Acknowledged records are on disk. Fix the cause, then restart the node. A failing disk can be removed \
+         from log.dirs.",
     )
 }
 
-/// Starts a node. After a signal during the start, the node is started completely and then stops cleanly. A second
-/// signal ends the start at once, and there is no node.
+/// Starts a node. After a signal during startup, the node finishes starting and then shuts down cleanly. A second
+/// signal aborts the startup, and `None` is returned.
 async fn start(
     mut options: StartOptions,
     ports: Ports,
@@ -138,24 +139,25 @@ async fn start(
     match ottla_sys::raise_open_files_max() {
         Ok(Some(max)) if max < FILES_FEW => tracing::warn!(
             max,
-            "few files may be open; connections and partitions in use need them: raise the limit (ulimit -n)"
+            "the open-file limit is low; connections and active partitions need file descriptors: raise the \
+             limit (ulimit -n)"
         ),
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "the limit on open files cannot be raised"),
+        Err(error) => tracing::warn!(%error, "failed to raise the open-file limit"),
     }
     options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
-    // A separate task, because the recovery of the logs does not yield.
+    // A separate task, because log recovery does not yield.
     let mut starting = tokio::spawn(Node::start(options));
     let started = tokio::select! {
         biased;
         started = &mut starting => started,
         () = stop.first() => {
-            tracing::info!("stopping once the start is done; a second signal stops at once");
+            tracing::info!("stopping once startup completes; a second signal exits immediately");
             let started = tokio::select! {
                 biased;
                 started = &mut starting => started,
                 () = stop.second() => {
-                    tracing::warn!("stopped during the start, the next one will recover");
+                    tracing::warn!("stopped during startup; the next startup will recover the logs");
                     return Ok(None);
                 }
             };
@@ -165,7 +167,7 @@ async fn start(
     };
     match started {
         Ok(started) => started.map(Some).map_err(|error| not_started(&error, ports)),
-        Err(panicked) => Err(Failure::new(Exit::Failed, format!("the start failed: {panicked}"))),
+        Err(panicked) => Err(Failure::new(Exit::Failed, format!("startup failed: {panicked}"))),
     }
 }
 
@@ -192,27 +194,27 @@ fn announce(node: &Node, data: &std::path::Path, format: DevFormat) {
                 println!("  metrics            http://{http}/metrics");
             }
             println!("  data               {}", data.display());
-            println!("Ctrl-C stops it.");
+            println!("Press Ctrl-C to stop.");
         }
     }
 }
 
 async fn finish(node: Node, mut stop: Stop) -> Exit {
-    tell_systemd("STOPPING=1\nSTATUS=handing over leaderships");
-    tracing::info!("stopping; a second signal stops at once");
+    tell_systemd("STOPPING=1\nSTATUS=transferring leadership");
+    tracing::info!("stopping; a second signal exits immediately");
     tokio::select! {
         () = node.shutdown(PATIENCE) => {
             tracing::info!("stopped");
             Exit::Ok
         }
         () = stop.second() => {
-            tracing::warn!("stopped at once, the next start will recover");
+            tracing::warn!("stopped without a clean shutdown; the next startup will recover the logs");
             Exit::Interrupted
         }
     }
 }
 
-/// The folder of a throw-away node; a temporary one is deleted when this is dropped.
+/// The data directory of a development node; a temporary directory is deleted on drop.
 struct Data {
     path: PathBuf,
     temporary: bool,
@@ -226,8 +228,9 @@ impl Data {
         let name = format!("ottla-dev-{}", ottla_broker::storage::random_uuid());
         let path = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&path).map_err(|error| {
-            let text = format!("the folder {} cannot be made: {error}", path.display());
-            Failure::new(Exit::Failed, text).with_hint("--data DIR names another.")
+            let text = format!("failed to create directory {}: {error}", path.display());
+            Failure::new(Exit::Failed, text)
+                .with_hint("Use --data DIR to choose another directory.")
         })?;
         Ok(Self { path, temporary: true })
     }
@@ -238,7 +241,7 @@ impl Drop for Data {
         if self.temporary
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            eprintln!("warning: {} cannot be removed: {error}", self.path.display());
+            eprintln!("warning: failed to remove {}: {error}", self.path.display());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of nodes that do not start and of directories that cannot be formatted: exit code, text and advice.
+//! Maps startup and storage formatting errors to an exit code, a message and a hint.
 
 use std::io::{self, ErrorKind};
 
@@ -8,7 +8,7 @@ use ottla_cli::{Exit, Failure, with_causes};
 use ottla_log::DirectoryError;
 use ottla_types::{Blame, TopicPartition};
 
-/// The setting that determines the ports of a node, for advice.
+/// Where a node's ports were set, so that hints can name the setting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ports {
     /// `listeners`.
@@ -17,12 +17,12 @@ pub(crate) enum Ports {
     Argument,
 }
 
-/// The error for a node that could not be started.
+/// The failure to report for a node that failed to start.
 pub(crate) fn not_started(error: &StartError, ports: Ports) -> Failure {
     let text = with_causes(error);
     let elsewhere = match ports {
         Ports::Configured => "set another port in `listeners`",
-        Ports::Argument => "choose another with --port; without it any free one is taken",
+        Ports::Argument => "choose another port with --port, or omit --port to use any free port",
     };
     match error {
         StartError::Bind(BindError::Refused { address, source, .. }) => {
@@ -39,18 +39,18 @@ pub(crate) fn not_started(error: &StartError, ports: Ports) -> Failure {
             Failure::new(Exit::Conflict, text).with_hint(hint)
         }
         StartError::Protection(_) | StartError::Security(_) => Failure::new(Exit::Usage, text)
-            .with_hint("docs/security.md shows complete settings, and docs/certificates.md the stores and CRLs that work."),
+            .with_hint("See docs/security.md for complete example configs, and docs/certificates.md for the supported \
+                 stores and CRLs."),
         StartError::Storage(error) => of_storage(error),
         StartError::Quorum(error) if error.blame() == Blame::Operator => {
             Failure::new(Exit::Failed, text).with_hint(
-                "The files are whole and are left as they are: start the program that wrote them, or have this node begin anew as \
-                 docs/quorum.md says of a damaged disk.",
+                "The files are intact and were not modified. Start the program that wrote them, or reinitialize \
+                 this node as docs/quorum.md describes for a corrupt disk.",
             )
         }
         StartError::Metadata(_) | StartError::Quorum(_) => Failure::new(Exit::Failed, text)
             .with_hint(
-                "This node keeps out of the metadata quorum until its directory is whole again; \
-                 docs/quorum.md says what to do.",
+                "This node cannot join the metadata quorum until its directory is repaired; see docs/quorum.md.",
             ),
         _ => Failure::new(Exit::Failed, text),
     }
@@ -62,52 +62,50 @@ fn port_advice(error: &io::Error, port: u16, elsewhere: &str) -> String {
             format!("{} Stop it, or {elsewhere}.", ottla_cli::who_listens(port))
         }
         ErrorKind::AddrNotAvailable => {
-            "No interface of this machine has that address: listen on 0.0.0.0 or on one of its \
-             own, and put the address that clients use into `advertised.listeners`."
+            "No network interface on this machine has that address. Listen on 0.0.0.0 or on a local address, \
+             and set `advertised.listeners` to the address that clients use."
                 .to_owned()
         }
         ErrorKind::PermissionDenied => {
-            format!("Ports below 1024 need a privilege: {elsewhere}.")
+            format!("Ports below 1024 are privileged: {elsewhere}.")
         }
-        _ => format!("If nothing else helps, {elsewhere}."),
+        _ => format!("As a last resort, {elsewhere}."),
     }
 }
 
-/// The error for a directory that cannot be used or formatted. No advice leads to a loss of records: a node that must
-/// start from scratch gets a new directory.
+/// The failure to report for a directory that cannot be used or formatted. No hint may cause data loss: a node that
+/// must start from scratch gets a new directory.
 pub(crate) fn of_storage(error: &StorageError) -> Failure {
     let text = with_causes(error);
     let (exit, hint) = match error {
         StorageError::Directory(DirectoryError::Locked(_)) => (
             Exit::Conflict,
-            "Another node runs on this directory: stop it, or give this one other log.dirs.",
+            "Another node is using this directory. Stop it, or set different log.dirs for this node.",
         ),
         StorageError::Same(..) => {
-            (Exit::Conflict, "Name it once in log.dirs and metadata.log.dir.")
+            (Exit::Conflict, "List the directory only once in log.dirs and metadata.log.dir.")
         }
         StorageError::Directory(DirectoryError::Malformed { .. }) => (
             Exit::Failed,
-            "The directory is left as it is. Put back a good copy of the file, or start the release \
-             that wrote it.",
+            "The directory was not modified. Restore the file from a backup, or start the release that wrote it.",
         ),
         StorageError::Formatted(_) => (
             Exit::Conflict,
-            "It can be used as it is, and --ignore-formatted leaves it alone. A new cluster needs a \
-             new directory in log.dirs.",
+            "The directory is ready to use; pass --ignore-formatted to skip it. A new cluster needs a new \
+             directory in log.dirs.",
         ),
         StorageError::MetadataElsewhere { found, .. } => {
             let hint = format!(
-                "Without it the node would know none of its topics. Set metadata.log.dir={0}, or name {0} first in log.dirs, \
-                 as before.",
+                "Without its metadata log the node would not know any of its topics. Set metadata.log.dir={0}, \
+                 or list {0} first in log.dirs, as before.",
                 found.display()
             );
             return Failure::new(Exit::Conflict, text).with_hint(hint);
         }
         StorageError::ZooKeeper(_) => (
             Exit::Conflict,
-            "It is left as it is. Migrate its cluster to KRaft with Apache Kafka 3.9 first, which \
-             keeps its records, then start Ottla on it; or give this node a new directory in \
-             log.dirs.",
+            "The directory was not modified. Migrate the cluster to KRaft with Apache Kafka 3.9 first, which \
+             preserves the records, then start Ottla on it; or give this node a new directory in log.dirs.",
         ),
         StorageError::NotFormatted { holds, cluster, .. } => {
             let hint = format_advice(holds, cluster.as_deref());
@@ -115,13 +113,12 @@ pub(crate) fn of_storage(error: &StorageError) -> Failure {
         }
         StorageError::Foreign { what: "cluster", .. } => (
             Exit::Conflict,
-            "Give the cluster id that the directory has (`ottla storage info` shows it), or \
-             correct log.dirs. A node of another cluster needs a directory of its own.",
+            "Use the directory's cluster id (`ottla storage info` shows it), or correct log.dirs. A node of a \
+             different cluster needs a separate directory.",
         ),
-        StorageError::Foreign { .. } => (
-            Exit::Conflict,
-            "Correct node.id or log.dirs. Another node needs a directory of its own.",
-        ),
+        StorageError::Foreign { .. } => {
+            (Exit::Conflict, "Correct node.id or log.dirs. Each node needs a separate directory.")
+        }
         StorageError::Directory(DirectoryError::Disk { source, .. })
         | StorageError::Disk { source, .. } => (Exit::Failed, disk_advice(source)),
         _ => return Failure::new(Exit::Failed, text),
@@ -129,7 +126,7 @@ pub(crate) fn of_storage(error: &StorageError) -> Failure {
     Failure::new(exit, text).with_hint(hint)
 }
 
-/// Advice for a directory without `meta.properties`. It depends on the directory's content, and on the cluster id of
+/// The hint for a directory without `meta.properties`. It depends on the directory's contents, and on the cluster id in
 /// the node's other directories.
 fn format_advice(holds: &[String], cluster: Option<&str>) -> String {
     let is_partition = |name: &String| TopicPartition::parse(name).is_some();
@@ -139,28 +136,28 @@ fn format_advice(holds: &[String], cluster: Option<&str>) -> String {
          --no-initial-controllers if controller.quorum.voters is not set"
     );
     if holds.iter().any(is_partition) {
-        let whose = if cluster.is_some() { "" } else { " ID is that of its cluster." };
+        let whose = if cluster.is_some() { "" } else { " Replace ID with the cluster id." };
         return format!(
-            "Its records are left as they are. Put its meta.properties back from a copy; without one \
-             write it anew: {again}.{whose}"
+            "The records in the directory were not modified. Restore meta.properties from a backup, or recreate \
+             it: {again}.{whose}"
         );
     }
     if !holds.is_empty() {
         return format!(
-            "These are no files of a broker: name another directory in log.dirs. If they may stay there, \
-             formatting leaves them alone: {NEW_CLUSTER}."
+            "These are not broker files: set log.dirs to another directory. If they can stay there, formatting \
+             does not touch them: {NEW_CLUSTER}."
         );
     }
     if cluster.is_some() {
         return format!(
-            "Other directories of this node are formatted. If this one should have data, check that \
-             its disk is mounted; to add it: {again}."
+            "This node's other directories are formatted. If this directory should contain data, check that its \
+             disk is mounted; to add it as a new directory, run {again}."
         );
     }
     format!(
-        "A new cluster of one node: {NEW_CLUSTER}. A container formats it at the start if CLUSTER_ID is set, and \
-         STORAGE_FORMAT_ARGS=--standalone if controller.quorum.voters is not. If it should have data, check log.dirs and that its \
-         disk is mounted."
+        "To create a single-node cluster, run {NEW_CLUSTER}. In a container, set CLUSTER_ID to format the \
+         directory at startup, and also STORAGE_FORMAT_ARGS=--standalone if controller.quorum.voters is not set. \
+         If the directory should contain data, check log.dirs and that its disk is mounted."
     )
 }
 
@@ -170,28 +167,26 @@ const NEW_CLUSTER: &str = "`ottla storage format --cluster-id $(ottla storage ra
 
 fn disk_advice(error: &io::Error) -> &'static str {
     if error.raw_os_error() == Some(ENOLCK) {
-        return "The file system gives no locks, and without one two nodes could write to the \
-                directory. On NFS start its lock service (rpc.statd), or mount it with version 4; \
-                or set log.dirs to a local disk.";
+        return "The file system does not support locks, so two nodes could write to the directory. On NFS, start \
+             the lock service (rpc.statd) or mount with version 4; or set log.dirs to a local disk.";
     }
     match error.kind() {
         ErrorKind::PermissionDenied => {
-            "This user may not write there: give it the directory (chown), or set log.dirs to one \
-             that it may write."
+            "This user has no write permission. Change the directory's owner (chown), or set log.dirs to a \
+             writable directory."
         }
         ErrorKind::ReadOnlyFilesystem => {
-            "The file system is mounted read-only: mount it for writing, or set log.dirs to \
-             another."
+            "The file system is mounted read-only: remount it read-write, or set log.dirs to another file system."
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            "The disk is full: free space, or set log.dirs to a larger one."
+            "The disk is full: free space, or set log.dirs to a larger disk."
         }
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
-            "A file has that name where a directory is needed: correct log.dirs."
+            "The path is a file, but a directory is required: correct log.dirs."
         }
         _ => {
-            "Check log.dirs, and that the directory is on a mounted disk, is writable for this \
-             user and has room."
+            "Check log.dirs, and that the directory is on a mounted disk, is writable by this user and has free \
+             space."
         }
     }
 }
@@ -240,9 +235,9 @@ mod tests {
         for (error, says) in [
             (unformatted(&[], None), "$(ottla storage random-uuid)"),
             (unformatted(&[], Some("abc")), "--cluster-id abc --ignore-formatted"),
-            (unformatted(&["orders-0"], None), "Put its meta.properties back"),
+            (unformatted(&["orders-0"], None), "Restore meta.properties"),
             (unformatted(&["orders-0"], Some("abc")), "--cluster-id abc --ignore-formatted"),
-            (unformatted(&["photos"], None), "name another directory"),
+            (unformatted(&["photos"], None), "set log.dirs to another directory"),
             (StorageError::ZooKeeper(path()), "Apache Kafka 3.9"),
             (
                 StorageError::MetadataElsewhere { found: path(), expected: "/other".into() },
@@ -251,7 +246,7 @@ mod tests {
             (StorageError::Formatted(path()), "a new directory in log.dirs"),
             (foreign("cluster"), "correct log.dirs"),
             (foreign("node"), "Correct node.id"),
-            (malformed.into(), "left as it is"),
+            (malformed.into(), "was not modified"),
         ] {
             let failure = of_storage(&error);
             let hint = failure.hint.unwrap_or_default();

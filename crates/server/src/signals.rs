@@ -1,4 +1,4 @@
-//! The signals that stop a node.
+//! The signals that shut a node down.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use ottla_cli::{Exit, Failure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Signals within this time count as one.
+/// Signals within this interval are treated as a single signal.
 const ECHO: Duration = Duration::from_millis(200);
 
-/// SIGTERM and SIGINT.
+/// Handlers for SIGTERM and SIGINT.
 pub(crate) struct Stop {
-    /// A signal that came during the start and is still to be handled.
+    /// Whether a signal arrived during startup and has not been handled yet.
     kept: bool,
     terminate: Signal,
     interrupt: Signal,
@@ -21,7 +21,7 @@ impl Stop {
     pub(crate) fn new() -> Result<Self, Failure> {
         let signal = |kind| {
             signal(kind).map_err(|error| {
-                Failure::new(Exit::Failed, format!("signals cannot be handled: {error}"))
+                Failure::new(Exit::Failed, format!("failed to install signal handlers: {error}"))
             })
         };
         Ok(Self {
@@ -31,12 +31,12 @@ impl Stop {
         })
     }
 
-    /// Makes the next call of `first` return at once, for a signal that came during the start.
+    /// Makes the next call to `first` return immediately, for a signal that arrived during startup.
     pub(crate) fn again(&mut self) {
         self.kept = true;
     }
 
-    /// Waits for a signal to stop.
+    /// Waits for a shutdown signal.
     pub(crate) async fn first(&mut self) {
         if std::mem::take(&mut self.kept) {
             return;
@@ -47,22 +47,22 @@ impl Stop {
         }
     }
 
-    /// Sends a message for the first signal and for the second, to a task that does not wait for signals itself.
+    /// Forwards the first and the second signal over a channel, for a task that does not handle signals itself.
     pub(crate) fn messages(mut self) -> mpsc::Receiver<()> {
         let (sender, receiver) = mpsc::channel(2);
         tokio::spawn(async move {
             self.first().await;
             if sender.send(()).await.is_ok() {
                 self.second().await;
-                // Fails if everything has stopped already.
+                // Fails if the receiver has already shut down.
                 let _ = sender.send(()).await;
             }
         });
         receiver
     }
 
-    /// Waits for another signal to stop. `timeout`, and a shell above a wrapper, signal a process and then its process
-    /// group, so signals that follow quickly count as the first one.
+    /// Waits for a second shutdown signal. `timeout`, and a shell that runs a wrapper, signal a process and then its
+    /// process group, so signals that closely follow the first are ignored.
     pub(crate) async fn second(&mut self) {
         let first = tokio::time::Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! `ottla storage format` and `ottla storage info`, which work on a node's directories while it does not run.
+//! `ottla storage format` and `ottla storage info`, which operate on the directories of a stopped node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,15 @@ use serde::Serialize;
 
 use crate::refusal::of_storage;
 
-/// Formats directories.
+/// Runs `ottla storage format`.
 pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let config = read(&args.config)?;
     if args.cluster_id.parse::<Uuid>().is_err() {
         let text =
             format!("Cluster ID string {} does not appear to be a valid UUID", args.cluster_id);
-        return Err(Failure::usage(text).with_hint("`ottla storage random-uuid` makes one."));
+        return Err(
+            Failure::usage(text).with_hint("Generate one with `ottla storage random-uuid`.")
+        );
     }
     let options = options_of(args, &config)?;
     let version = options.bootstrap.metadata_version().name();
@@ -33,14 +35,15 @@ pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exi
     Ok(Exit::Ok)
 }
 
-/// Converts the arguments to options for formatting.
+/// Converts the command-line arguments to format options.
 fn options_of(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FormatOptions, Failure> {
     let voters = first_voters(args, config)?;
     let release = match &args.release_version {
         None => None,
-        Some(text) => Some(MetadataVersion::parse(text).ok_or_else(|| {
-            Failure::usage(format!("{text:?} is no release that this version knows"))
-        })?),
+        Some(text) => Some(
+            MetadataVersion::parse(text)
+                .ok_or_else(|| Failure::usage(format!("unknown release version {text:?}")))?,
+        ),
     };
     let levels: BTreeMap<String, i16> = args.feature_levels()?.into_iter().collect();
     let dynamic = voters != FirstVoters::Static;
@@ -55,7 +58,8 @@ fn options_of(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FormatO
     Ok(options)
 }
 
-/// The credentials of users; `@FILE` stands for those in a file, because the list of processes shows arguments.
+/// The SCRAM credentials in the arguments. `@FILE` reads them from a file, because arguments are visible in the process
+/// list.
 fn credentials(given: &[String]) -> Result<Vec<String>, Failure> {
     let mut all = Vec::new();
     for one in given {
@@ -70,10 +74,10 @@ fn credentials(given: &[String]) -> Result<Vec<String>, Failure> {
     Ok(all)
 }
 
-/// Environment variable of Apache's container image with arguments for `kafka-storage format`.
+/// The environment variable in which Apache's container image takes arguments for `kafka-storage format`.
 const ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
 
-/// Options for formatting directories at the first start of a container, if the variable is set.
+/// The options for formatting directories on a container's first startup, if the variable is set.
 pub(crate) fn format_arguments(config: &BrokerConfig) -> Result<Option<FormatOptions>, Failure> {
     let text = std::env::var_os(ARGUMENTS).unwrap_or_default();
     let text = text.to_string_lossy();
@@ -94,11 +98,12 @@ fn read_arguments(text: &str, config: &BrokerConfig) -> Result<FormatOptions, Fa
     let read = Cli::from_arguments(known.into_iter().chain(words)).map_err(|error| {
         let text = error.render().to_string();
         let first = text.lines().next().unwrap_or_default();
-        Failure::usage(first.trim_start_matches("error: "))
-            .with_hint("It takes the arguments of `ottla storage format`, which --help lists.")
+        Failure::usage(first.trim_start_matches("error: ")).with_hint(
+            "The variable accepts the arguments of `ottla storage format`; see its --help.",
+        )
     })?;
     let Some(Local::StorageFormat(mut args)) = read.local() else {
-        return Err(Failure::usage("these are no arguments of `ottla storage format`"));
+        return Err(Failure::usage("invalid arguments for `ottla storage format`"));
     };
     let is_open = !(args.standalone || args.no_initial_controllers)
         && args.initial_controllers.is_none()
@@ -108,18 +113,19 @@ fn read_arguments(text: &str, config: &BrokerConfig) -> Result<FormatOptions, Fa
     options_of(&args, config)
 }
 
-/// Formats the directories of a configuration, and returns those that were not formatted before.
+/// Formats the configured directories, and returns those that were not already formatted.
 fn format_for(config: &BrokerConfig, options: &FormatOptions) -> Result<Vec<PathBuf>, Failure> {
     let mut directories = storage::open_directories(config).map_err(|e| of_storage(&e))?;
     storage::format(config, &mut directories, options, wall_time()).map_err(|e| of_storage(&e))
 }
 
-/// Formats the directories of a node whose voters are set in its properties, unless they are formatted, and returns
-/// their cluster id. Without a given one it is that of the directories, or a new one.
+/// Formats any unformatted directories of a node with a static quorum, and returns the cluster id. If `cluster` is
+/// `None`, the id is read from the directories or generated.
 pub(crate) fn format_static(properties: &Path, cluster: Option<&str>) -> Result<String, Failure> {
     let config = read_settings(Some(properties), &[], false)?.config;
-    let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false)
-        .map_err(|error| Failure::new(Exit::Failed, format!("nothing to begin with: {error}")))?;
+    let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).map_err(|error| {
+        Failure::new(Exit::Failed, format!("failed to create the bootstrap metadata: {error}"))
+    })?;
     let voters = if config.roles.controller { FirstVoters::Static } else { FirstVoters::None };
     let found = || storage::look(&config).into_iter().find_map(|(_, found)| found.ok().flatten());
     let cluster = cluster
@@ -144,7 +150,9 @@ fn first_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<First
     }
     if args.standalone {
         if !config.roles.controller {
-            return Err(Failure::usage("--standalone is for controllers, and this node is none"));
+            return Err(Failure::usage(
+                "--standalone requires a controller, but this node does not have the controller role",
+            ));
         }
         return Ok(FirstVoters::Standalone);
     }
@@ -158,14 +166,15 @@ fn first_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<First
     if is_static {
         return Ok(FirstVoters::Static);
     }
-    Err(Failure::usage("controller.quorum.voters is not set, and no argument names voters")
+    Err(Failure::usage("controller.quorum.voters is not set, and no argument specifies the initial voters")
         .with_hint(
-            "--standalone makes this node the only controller, as in a cluster of one; \
-         --initial-controllers names several, and --no-initial-controllers leaves it to others.",
+            "Use --standalone to make this node the only controller, as in a single-node cluster; \
+             --initial-controllers to list several; or --no-initial-controllers if other nodes are the initial \
+             voters.",
         ))
 }
 
-/// The directories, as `kafka-storage` uses them.
+/// Log directory access for `kafka-storage`.
 pub(crate) struct Directories;
 
 impl Disk for Directories {
@@ -197,7 +206,7 @@ fn wall_time() -> WallTime {
     WallTime::from_millis(0).plus(now.unwrap_or_default())
 }
 
-/// Shows the `meta.properties` of the directories.
+/// Prints each directory's `meta.properties`.
 pub(crate) fn info(args: &StorageInfoArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let config = read(args)?;
     let directories: Vec<Directory> = storage::look(&config)

@@ -1,11 +1,11 @@
-//! Runs every command of `ottla` once against a real node, and checks its text, its JSON and its exit code.
+//! Runs every `ottla` command once against a real node, and checks its text output, JSON output and exit code.
 //!
-//! The tests of crate `cli` check all effects of a command on a broker.
+//! The tests in the `cli` crate cover all effects of a command on a broker.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "helpers of tests: what is not as expected ends the test"
+    reason = "test helpers panic on unexpected results"
 )]
 
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A throw-away node, and commands that are sent to it.
+/// A development node, with helpers that run commands against it.
 struct Bench {
     dev: DevNode,
 }
@@ -58,7 +58,7 @@ impl Bench {
         serde_json::from_str(&text).with_context(|| text).unwrap()
     }
 
-    /// Standard error of a command that must end with this code.
+    /// Standard error of a command that must exit with this code.
     fn fails(&self, code: i32, arguments: &[&str]) -> String {
         let ran = self.run(arguments, "");
         assert_eq!(ran.code, Some(code), "{arguments:?}: {}{}", ran.stdout, ran.stderr);
@@ -133,7 +133,7 @@ fn records() {
     // With acks=1 a record is acknowledged before it is synced, and consumers get it only after the sync.
     let tail = node.text(&["consume", "mixed", "--offset", "10", "-c", "2", "-f", "[%k=%v]"]);
     assert_eq!(tail, "[gone=][=two\nlines]");
-    // Created by the first record, as `auto.create.topics.enable` says.
+    // The first record creates the topic (`auto.create.topics.enable`).
     node.input(&["produce", "by-itself"], "x\n");
     assert_eq!(node.text(&["consume", "by-itself", "--from-beginning", "-e"]), "x\n");
     node.fails(6, &["consume", "nowhere", "--from-beginning", "-e"]);
@@ -152,7 +152,7 @@ fn groups() {
     let mut lines: Vec<_> = node.text(&read).lines().map(String::from).collect();
     lines.sort();
     assert_eq!(lines, ["a", "b", "c"]);
-    assert_eq!(node.text(&read), "", "all of it is committed");
+    assert_eq!(node.text(&read), "", "all offsets are committed");
     assert_eq!(node.json(&["group", "list"])[0]["group"], "readers");
     assert!(node.text(&["group", "list"]).starts_with("GROUP"));
     let described = node.json(&["group", "describe", "readers"]);
@@ -266,6 +266,6 @@ fn files_are_read_without_a_broker() {
     let ran = node.run(&["log", "dump", damaged.to_str().unwrap()], "");
     assert_eq!(ran.code, Some(10), "{}{}", ran.stdout, ran.stderr);
     std::fs::remove_dir_all(&copy).unwrap();
-    // The data of a killed throw-away node remains, so the test deletes it.
+    // A killed development node leaves its data behind, so the test deletes it.
     std::fs::remove_dir_all(node.data("")).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Names, requests to the share coordinator, and errors.
+//! Identifiers, share coordinator requests, and errors.
 
 use std::fmt;
 
@@ -13,7 +13,8 @@ text_names! {
     Member
 }
 
-/// A share-partition: one partition, as one group reads it. Its text decides which coordinator has it.
+/// Identifies a share-partition: one topic partition as consumed by one share group. The key's string form determines
+/// its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
     /// The group.
@@ -30,67 +31,67 @@ impl fmt::Display for ShareKey {
     }
 }
 
-/// The group's epoch when it last initialized a share-partition; it fences leaders that have older state.
+/// The group epoch at which a share-partition was last initialized. It fences leaders that have older state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateEpoch(pub i32);
 
 impl StateEpoch {
-    /// Reads a wire value, where -1 is none.
+    /// Converts a wire value; -1 means `None`.
     pub fn from_wire(raw: i32) -> Option<Self> {
         (raw != -1).then_some(Self(raw))
     }
 }
 
-/// What the share coordinator is asked about a share-partition. An epoch that is `None` is not checked.
+/// A share coordinator request for one share-partition. An epoch of `None` is not validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Forgets all records. Without a start the partition's leader chooses one.
+    /// Resets the state, discarding all state batches. Without a start offset, the partition leader chooses one.
     Initialize(Option<StateEpoch>, Option<Offset>),
     /// Returns the state, and fences earlier leaders.
     Read(Option<LeaderEpoch>),
-    /// Returns the state without its batches; an empty one if there is none.
+    /// Returns the state without its batches, or an empty state if there is none.
     Summarize,
-    /// Adds changes.
+    /// Applies an update.
     Write(Option<StateEpoch>, Option<LeaderEpoch>, Update),
-    /// Removes the state.
+    /// Deletes the state.
     Delete,
 }
 
-/// Why a request is refused.
+/// The reason a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
-    /// The coordinator reads its partition.
+    /// The coordinator is loading its partition.
     #[error("the share coordinator is loading")]
     Loading,
     /// Another broker is the coordinator.
     #[error("this broker is not the coordinator of the share-partition")]
     NotCoordinator,
-    /// The coordinator's records are not committed in time.
-    #[error("the share coordinator cannot write")]
+    /// The coordinator's records were not committed in time.
+    #[error("the share coordinator is not available")]
     Unavailable,
-    /// The state is larger than a batch may be.
-    #[error("the state of the share-partition cannot be stored")]
+    /// The state exceeds the maximum batch size.
+    #[error("the share-partition state is too large to store")]
     NotStored,
     /// The group has not initialized the share-partition.
-    #[error("the group has no state for this partition")]
+    #[error("the share-partition is not initialized")]
     Uninitialized,
-    /// A later leader has read the state.
-    #[error("the partition has a later leader")]
+    /// A newer leader has read the state.
+    #[error("fenced by a newer leader epoch")]
     FencedLeader,
-    /// The state was initialized again.
-    #[error("the group's offsets were changed meanwhile")]
+    /// The state was reinitialized.
+    #[error("fenced by a newer state epoch: the group's offsets were reset")]
     FencedState,
-    /// A member acknowledges a record that is not locked for it.
-    #[error("the member does not hold this record; its lock may have expired")]
+    /// A member acknowledged a record that it has not acquired.
+    #[error("the record is not acquired by this member; its acquisition lock may have expired")]
     NotHeld,
-    /// An administrator has named a record that waits neither for a member nor for its answer.
-    #[error("the record is not in flight: it is done, or was never delivered")]
+    /// An administrator specified a record that is neither available nor acquired.
+    #[error("the record is not in flight: its delivery is complete, or it was never delivered")]
     NotInFlight,
-    /// A member acknowledges a record that was never delivered.
-    #[error("the offset is after the last record that was delivered")]
+    /// A member acknowledged a record that was never delivered.
+    #[error("the offset is after the last delivered record")]
     NeverDelivered,
-    /// The group's configuration forbids it.
-    #[error("share.renew.acknowledge.enable is off for this group")]
+    /// The group's configuration does not allow lock renewal.
+    #[error("lock renewal is disabled for this group (share.renew.acknowledge.enable=false)")]
     NoRenewals,
 }
 

@@ -1,12 +1,15 @@
-//! Kafka's queues (KIP-932) as pure state machines: [`SharePartition`] and [`ShareShard`].
+//! Queues for Kafka (KIP-932) as pure state machines: [`SharePartition`] and [`ShareShard`].
 //!
-//! The caller reads the partition's log, keeps the sessions of members, and carries updates from the one to the other.
-//! Who is a member of a group is known to crate `group`.
+//! The caller reads the partition's log, manages share sessions, and forwards state updates from the share-partition to
+//! the coordinator shard. Group membership is handled by the `group` crate.
 
 #![doc = include_str!("../README.md")]
 
 mod api;
-#[allow(unused_variables, reason = "generated code has one form, whatever a message holds")]
+#[allow(
+    unused_variables,
+    reason = "generated code has the same shape regardless of a message's fields"
+)]
 pub mod generated;
 mod partition;
 mod records;
@@ -20,5 +23,5 @@ pub use shard::{Redundant, ShardConfig, ShareShard};
 pub use spans::Revision;
 pub use state::{DeliveryState, StateBatch, Stored, Update};
 
-/// The schema of the messages in [`generated`], for tools that show them as JSON.
+/// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");

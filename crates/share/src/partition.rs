@@ -1,17 +1,19 @@
-//! A share-partition at its leader: which records are in flight, and which member holds them.
+//! A share-partition on its leader: the in-flight records, and the members that have acquired them.
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | available | locked | a member fetches it, and its last release is stored |
-//! | locked | acknowledged | the member accepts it |
-//! | locked | available | the member releases it or leaves, or the lock expires |
-//! | locked | archived | the member rejects it, or it is released after its last delivery |
+//! | available | acquired | a member fetches the record, and its last release is persisted |
+//! | acquired | acknowledged | the member accepts it |
+//! | acquired | available | the member releases it or leaves, or the acquisition lock expires |
+//! | acquired | archived | the member rejects it, or it is released at the delivery count limit |
 //! | available | archived | it is not in the log, or its transaction was aborted |
 //!
-//! If the group has dead letters, a locked record is archiving first: it holds up the start until its letter is written.
+//! If the group has a dead-letter queue, an acquired record passes through the archiving state first: it holds back the
+//! start offset until its dead letter is written.
 //!
-//! Changes count at once and are never undone: the caller repeats [`SharePartition::unsaved`] until the coordinator has
-//! it, or drops the share-partition. Locks are not stored, so a new leader delivers the locked records again.
+//! Changes take effect immediately and are never rolled back: the caller resends [`SharePartition::unsaved`] until the
+//! coordinator has stored it, or drops the share-partition. Locks are not persisted, so a new leader redelivers
+//! acquired records.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,19 +24,20 @@ use crate::api::{Member, ShareError};
 use crate::spans::{Revision, Span, Spans};
 use crate::state::{DeliveryState, StateBatch, Update, combine, push};
 
-/// The settings of a group.
+/// A share group's delivery settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rules {
-    /// How long a member holds a record.
+    /// The acquisition lock duration.
     pub lock: Duration,
-    /// A record that is released after so many deliveries is archived.
+    /// The delivery count limit. A record that is released after this many deliveries is archived.
     pub deliveries_max: u16,
-    /// No new record is delivered that is so far after the oldest incomplete one.
+    /// The size of the in-flight window: no new record is delivered this many offsets or more past the oldest
+    /// incomplete record.
     pub in_flight_max: u32,
     /// Whether members may renew their locks.
     pub renews: bool,
-    /// Whether records that are given up get a dead letter.
+    /// Whether records that are rejected or reach the delivery count limit go to a dead-letter queue.
     pub dead_letters: bool,
 }
 
@@ -55,8 +58,9 @@ impl Rules {
         if self.dead_letters { DeliveryState::Archiving } else { DeliveryState::Archived }
     }
 
-    /// Records that have come back often are delivered in ever smaller parts, and alone at last, so that one record that
-    /// kills its consumer does not take its neighbours into the archive. `None` is no limit.
+    /// The maximum number of the span's records to deliver together; `None` means no limit. Repeatedly redelivered
+    /// records are delivered in ever smaller groups, and finally one at a time, so that a poison record does not get
+    /// its neighbors archived too.
     fn part_of(&self, span: &Span) -> Option<u64> {
         let beyond = span.deliveries.checked_sub(self.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.deliveries_max <= span.deliveries + 1;
@@ -64,68 +68,69 @@ impl Rules {
     }
 }
 
-/// How many records a member gets.
+/// The acquire mode, which determines how many records a member gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Whole batches, so maybe more than it has asked for.
+    /// Acquire entire batches, possibly more records than requested.
     BatchOptimized,
-    /// At most as many as it has asked for (KIP-1206).
+    /// Acquire at most the requested number of records (KIP-1206).
     RecordLimit,
 }
 
-/// What a member says about a record.
+/// The acknowledge type that a member sends for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
-    /// The offset has no record for it.
+    /// There is no record at this offset.
     Gap,
-    /// It is processed.
+    /// The record was processed successfully.
     Accept,
-    /// It should be delivered again.
+    /// The record should be redelivered.
     Release,
-    /// It cannot be processed.
+    /// The record cannot be processed.
     Reject,
     /// The member needs more time (KIP-1222).
     Renew,
 }
 
 impl Ack {
-    /// Reads an acknowledge type.
+    /// Converts an acknowledge type from its wire value.
     pub fn from_wire(raw: i8) -> Option<Self> {
         let all = [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew];
         all.get(usize::try_from(raw).ok()?).copied()
     }
 }
 
-/// Records that a member has got.
+/// A range of records that a member has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// Their offsets.
+    /// The records' offsets.
     pub offsets: Range<Offset>,
-    /// How often they were delivered, this time included.
+    /// The delivery count, including this delivery.
     pub deliveries: u16,
 }
 
-/// Records that need a dead letter.
+/// Records to be written to the dead-letter queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetters {
     /// The records.
     pub records: Acquired,
-    /// Whether they were rejected, and not delivered too often. A new leader tells it by their deliveries.
+    /// Whether the records were rejected, as opposed to reaching the delivery count limit. A new leader infers this
+    /// from the delivery count.
     pub are_rejected: bool,
 }
 
-/// One partition, as one share group reads it.
+/// One topic partition as consumed by one share group.
 #[derive(Debug)]
 pub struct SharePartition {
     spans: Spans,
     changed: Revision,
     saved: Revision,
-    /// No lock expires earlier.
+    /// A lower bound on the next lock expiry.
     expiry: Option<MonoTime>,
 }
 
 impl SharePartition {
-    /// Takes over the stored state.
+    /// Creates a share-partition from its persisted state.
     pub fn new(start: Offset, batches: &[StateBatch]) -> Self {
         let mut spans = Spans::new(start);
         for StateBatch { offsets, state, deliveries } in combine(batches.iter(), start) {
@@ -139,24 +144,25 @@ impl SharePartition {
         Self { spans, changed: Revision::default(), saved: Revision::default(), expiry: None }
     }
 
-    /// From the oldest incomplete record to the last one that was delivered.
+    /// The in-flight offsets: from the oldest incomplete record to the last delivered record.
     pub fn in_flight(&self) -> Range<Offset> {
         self.spans.start..self.spans.end
     }
 
-    /// Whether a new record may be delivered.
+    /// Whether the in-flight limit allows a new record to be delivered.
     pub fn has_room(&self, rules: &Rules) -> bool {
         self.spans.len() < rules.in_flight_max.into()
     }
 
-    /// Whether nothing would be lost with it: all changes are stored, and no record is locked or archiving.
+    /// Whether the share-partition can be dropped safely: all changes are persisted, and no record is acquired or
+    /// archiving.
     pub fn is_idle(&self) -> bool {
         self.saved == self.changed
             && self.spans.all.values().all(|it| it.is_free() || it.is_complete())
     }
 
-    /// The part of the log that has the next so many records to deliver; it may pass the log's end. `None` while too
-    /// many are in flight.
+    /// The offset range to read to deliver the next `records` records; it may extend past the log end offset. Returns
+    /// `None` while the in-flight limit is reached.
     pub fn wanted(&self, rules: &Rules, records: u32) -> Option<Range<Offset>> {
         let room = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
         let again = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
@@ -177,8 +183,8 @@ impl SharePartition {
         all.filter(|(_, it)| it.is_free() && it.changed <= self.saved)
     }
 
-    /// Locks records for a member. The caller has read the [wanted](Self::wanted) part of the log, in whole batches that
-    /// end at `read_to`.
+    /// Acquires records for a member. The caller has read the [wanted](Self::wanted) offset range, in complete batches
+    /// that end at `read_to`.
     pub fn acquire(
         &mut self,
         now: MonoTime,
@@ -197,7 +203,7 @@ impl SharePartition {
         let (chosen, until) = (self.choose(rules, end), now.after(rules.lock));
         for Acquired { offsets, deliveries } in &chosen {
             for span in self.spans.exactly(offsets.clone()) {
-                assert!(span.lock.is_none(), "a record is with one member");
+                assert!(span.lock.is_none(), "a record can be acquired by only one member");
                 (span.lock, span.deliveries) = (Some((member.clone(), until)), *deliveries);
             }
             self.expiry = Some(self.expiry.map_or(until, |earlier| earlier.min(until)));
@@ -227,7 +233,7 @@ impl SharePartition {
         chosen
     }
 
-    /// Archives records that must not be delivered: compaction has removed them, or their transaction was aborted.
+    /// Archives records that must not be delivered, because compaction removed them or their transaction was aborted.
     pub fn pass_over(&mut self, offsets: Range<Offset>) {
         self.spans.grow(offsets.end);
         let changed = self.change();
@@ -237,7 +243,7 @@ impl SharePartition {
         self.spans.advance(self.spans.start);
     }
 
-    /// Forgets the records that retention has removed.
+    /// Advances the start offset to the log start offset, dropping the records that retention has deleted.
     pub fn log_starts_at(&mut self, start: Offset) {
         if self.spans.start < start {
             self.change();
@@ -245,10 +251,11 @@ impl SharePartition {
         }
     }
 
-    /// Takes all of a member's acknowledgements, or none. It may be answered when the returned revision is stored.
+    /// Applies a member's acknowledgements atomically. The response may be sent once the returned revision is
+    /// persisted.
     ///
     /// # Errors
-    /// The member does not hold one of the records.
+    /// Fails if the member has not acquired one of the records, or renews a lock although renewal is disabled.
     pub fn acknowledge(
         &mut self,
         now: MonoTime,
@@ -291,13 +298,13 @@ impl SharePartition {
         Ok(self.changed)
     }
 
-    /// Releases the records of a member whose session has ended; returns the revision that has that.
+    /// Releases the records of a member whose session has ended. Returns the revision that includes the release.
     pub fn release_all(&mut self, rules: &Rules, member: &Member) -> Revision {
         self.release(rules, |holder, _| holder == member);
         self.changed
     }
 
-    /// Releases the records whose locks have expired; returns their number.
+    /// Releases the records whose locks have expired, and returns how many there were.
     pub fn handle_timeout(&mut self, now: MonoTime, rules: &Rules) -> u64 {
         if self.expiry.is_none_or(|expiry| now < expiry) {
             return 0;
@@ -325,7 +332,7 @@ impl SharePartition {
         count
     }
 
-    /// The records that were delivered and are not complete, each range with the member that holds it.
+    /// The delivered but incomplete records, each range with the member that has acquired it, if any.
     pub fn pending(&self) -> impl Iterator<Item = (Acquired, Option<&Member>)> {
         let open = self.spans.all.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
         open.map(|(first, it)| {
@@ -334,18 +341,19 @@ impl SharePartition {
         })
     }
 
-    /// The records before `end` that are not complete.
+    /// The number of incomplete records before `end`.
     pub fn lag(&self, end: Offset) -> u64 {
         let complete = self.spans.all.iter().filter(|(_, it)| it.is_complete());
         let complete: u64 = complete.map(|(first, it)| it.end.since(*first)).sum();
         end.0.saturating_sub(self.spans.start.0 + complete)
     }
 
-    /// For an administrator: takes records from the members that hold them. They are rejected, or else delivered again,
-    /// even after their last delivery. Returns the revision that has that.
+    /// Administratively revokes records from the members that have acquired them. The records are rejected if `rejects`
+    /// is set; otherwise they are redelivered, even past the delivery count limit. Returns the revision that includes
+    /// the change.
     ///
     /// # Errors
-    /// One of them is not in flight, or is given up already.
+    /// Fails if one of the records is not in flight, or is already acknowledged, archiving or archived.
     pub fn overrule(
         &mut self,
         rules: &Rules,
@@ -369,7 +377,8 @@ impl SharePartition {
         Ok(changed)
     }
 
-    /// The records whose dead letters are due: it is stored that they never come again.
+    /// The records that are ready for the dead-letter queue: their archiving state is persisted, so they are never
+    /// redelivered.
     pub fn dead_letters(&self, rules: &Rules) -> Vec<DeadLetters> {
         let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.changed <= self.saved;
         let letters = |(first, it): (&Offset, &Span)| DeadLetters {
@@ -379,7 +388,7 @@ impl SharePartition {
         self.spans.all.iter().filter(|(_, it)| is_due(it)).map(letters).collect()
     }
 
-    /// Archives records whose dead letters are written, or cannot be.
+    /// Archives records whose dead letters have been written, or cannot be written.
     pub fn archive(&mut self, offsets: Range<Offset>) {
         let changed = self.change();
         for span in self.spans.exactly(offsets).filter(|it| it.state == DeliveryState::Archiving) {
@@ -393,12 +402,12 @@ impl SharePartition {
         self.changed
     }
 
-    /// Whether [`Self::unsaved`] has something.
+    /// Whether [`Self::unsaved`] would return an update.
     pub fn has_unsaved(&self) -> bool {
         self.saved < self.changed
     }
 
-    /// All changes that the coordinator may not have, in one update.
+    /// All changes that the coordinator has not confirmed, as one update.
     pub fn unsaved(&self) -> Option<(Revision, Update)> {
         if !self.has_unsaved() {
             return None;
@@ -415,12 +424,12 @@ impl SharePartition {
         Some((self.changed, Update { start: Some(self.spans.start), complete, batches }))
     }
 
-    /// The coordinator has stored this revision.
+    /// Records that the coordinator has persisted this revision.
     ///
     /// # Panics
-    /// If it does not come from [`Self::unsaved`].
+    /// Panics if the revision is newer than any returned by [`Self::unsaved`].
     pub fn saved(&mut self, revision: Revision) {
-        assert!(revision <= self.changed, "only what has changed is saved");
+        assert!(revision <= self.changed, "cannot save a revision that does not exist yet");
         self.saved = self.saved.max(revision);
     }
 }

@@ -1,4 +1,4 @@
-//! Kafka's records of `__share_group_state`: snapshots, and updates between them.
+//! Kafka's `__share_group_state` records: snapshots, and the updates between them.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Message, Reader, Str, encode_led};
@@ -15,17 +15,17 @@ use crate::state::{StateBatch, Stored, Update};
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
-/// All that a coordinator knows of a share-partition.
+/// A share-partition's complete state at the coordinator.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) stored: Stored,
     pub(crate) epoch: i32,
-    /// They differ if it only repeats an older snapshot.
+    /// The creation time. It differs from `written` if this is a rewrite of an older snapshot.
     pub(crate) created: WallTime,
     pub(crate) written: WallTime,
 }
 
-/// What a record says.
+/// The decoded contents of a record.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Snapshot(Snapshot),
@@ -84,16 +84,16 @@ pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
             (UPDATE, Some(led(0, &value)))
         }
     };
-    // Both kinds of key have the same fields.
+    // Snapshot keys and update keys have the same fields.
     let (group_id, partition) = (Str::from(&*key.group), key.partition.to_wire());
     Record { key: led(id, &ShareSnapshotKey { group_id, topic_id: key.topic.0, partition }), value }
 }
 
 fn led(lead: i16, message: &impl Message) -> Bytes {
-    encode_led(lead, message, 0).expect("a group's id fits its length field")
+    encode_led(lead, message, 0).expect("a group id must fit its length field")
 }
 
-/// `None` for a kind of record that this release does not know.
+/// Decodes a record; returns `None` if this release does not know the record type.
 pub(crate) fn read(
     key: Bytes,
     value: Option<Bytes>,

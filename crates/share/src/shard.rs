@@ -1,8 +1,8 @@
-//! The share coordinator of one partition of `__share_group_state`.
+//! The share coordinator for one partition of `__share_group_state`.
 //!
-//! A request sees all earlier ones, and is answered when they and its own record are committed. The topic is not
-//! compacted: each share-partition gets a snapshot now and then, and the records before the oldest of the last snapshots
-//! are deleted.
+//! A request sees the effects of all earlier requests, and its response is sent once their records and its own are
+//! committed. The topic is not compacted: each share-partition is snapshotted periodically, and the records before the
+//! oldest snapshot still in use are deleted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::state::{Stored, Update};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShardConfig {
-    /// How long a request waits for its record's commit.
+    /// How long a request waits for its record to be committed.
     pub commit_timeout: Duration,
-    /// After so many updates of a share-partition comes a snapshot.
+    /// The number of updates to a share-partition between two snapshots.
     pub updates_per_snapshot: u32,
-    /// An older snapshot is written again, so that it does not keep the records after it.
+    /// A snapshot older than this is rewritten, so that it does not block the deletion of later records.
     pub snapshot_age_max: Duration,
-    /// How often snapshots are renewed and old records deleted.
+    /// How often old snapshots are rewritten and redundant records are deleted.
     pub prune_interval: Duration,
 }
 
@@ -49,7 +49,7 @@ type Answer = Result<Stored, ShareError>;
 #[derive(Clone, Debug)]
 struct Entry {
     snapshot: Snapshot,
-    /// Since the last snapshot.
+    /// The number of updates since the last snapshot.
     updates: u32,
 }
 
@@ -58,29 +58,30 @@ struct Entry {
 struct Pending {
     key: ShareKey,
     before: Option<Entry>,
-    /// The record is a snapshot or a tombstone, at this offset or later.
+    /// Set if the record is a snapshot (`true`) or a tombstone (`false`), with a lower bound on its offset.
     replaces: Option<(Offset, bool)>,
 }
 
-/// Coordinator of the share-partitions of one partition; a [`Driver`](ottla_coordinator::Driver) runs it.
+/// The coordinator for the share-partitions of one `__share_group_state` partition. A
+/// [`Driver`](ottla_coordinator::Driver) runs it.
 #[derive(Debug)]
 pub struct ShareShard {
     phase: Phase,
     config: ShardConfig,
     entries: BTreeMap<ShareKey, Entry>,
-    /// No committed snapshot that is still needed is before its offset here.
+    /// A lower bound on the offset of each share-partition's latest committed snapshot.
     snapshots: BTreeMap<ShareKey, Offset>,
     journal: Journal<Pending, (Token, Answer)>,
     steps: VecDeque<Step<Self>>,
     end: Offset,
     high_watermark: Offset,
     prune_at: Option<MonoTime>,
-    /// Topics that were deleted during the load.
+    /// Topics that were deleted while the shard was loading.
     deleted: Vec<TopicId>,
 }
 
 impl ShareShard {
-    /// A shard that must be loaded.
+    /// Creates a shard that must be loaded before it serves requests.
     pub fn new(config: ShardConfig) -> Self {
         Self {
             phase: Phase::Loading,
@@ -123,7 +124,7 @@ impl ShareShard {
             Ask::Initialize(epoch, start) => {
                 fences(epoch)?;
                 let state_epoch = epoch.or_else(|| Some(known?.state_epoch)).unwrap_or_default();
-                // A repeated request may arrive after the first deliveries.
+                // A retried request may arrive after the first deliveries.
                 let is_repeated =
                     start.is_none() && known.is_some_and(|it| it.state_epoch == state_epoch);
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
@@ -147,7 +148,7 @@ impl ShareShard {
                 let entry = led(entry, leader)?;
                 fences(epoch)?;
                 let stored = &entry.snapshot.stored;
-                // An update that its sender has given up may arrive after a later one.
+                // An update that its sender has abandoned may arrive after a newer update.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
                     (update.start, update.complete) =
                         (stored.records.start, stored.records.complete);
@@ -175,14 +176,14 @@ impl ShareShard {
         self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
     }
 
-    /// Unless it is an update, returns whether the share-partition exists afterwards.
+    /// Applies a change. Returns whether the share-partition exists afterwards, or `None` for an update.
     fn apply(&mut self, key: &ShareKey, change: Change) -> Option<bool> {
         match change {
             Change::Deleted => drop(self.entries.remove(key)),
             Change::Snapshot(snapshot) => {
                 self.entries.insert(key.clone(), Entry { snapshot, updates: 0 });
             }
-            // If its snapshot is deleted, a later one follows.
+            // If the update's snapshot was pruned, skip the update: a later snapshot follows.
             Change::Update { leader_epoch, update, .. } => {
                 let Entry { snapshot: Snapshot { stored, .. }, updates } =
                     self.entries.get_mut(key)?;
@@ -220,7 +221,7 @@ impl ShareShard {
     fn prune(&mut self, now: Now) {
         let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
         self.steps.push_back(Step::Effect(Redundant(oldest)));
-        // Where nothing changes, nothing piles up.
+        // If nothing has changed, the log does not grow and no snapshot needs rewriting.
         let is_fresh = |it: &Entry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
         if !self.entries.values().any(is_fresh) {
             return;
@@ -234,7 +235,7 @@ impl ShareShard {
     }
 }
 
-/// The entry, unless a later leader has read it.
+/// Returns the entry, unless it is uninitialized or a newer leader has fenced this one.
 fn led(entry: Option<&Entry>, leader: Option<LeaderEpoch>) -> Result<&Entry, ShareError> {
     let entry = entry.ok_or(ShareError::Uninitialized)?;
     match leader.is_some_and(|leader| leader < entry.snapshot.stored.leader_epoch) {
@@ -263,7 +264,7 @@ impl Machine for ShareShard {
         }
         for record in batch.records(&DecompressLimits::default())? {
             let record = record?;
-            // As in Kafka, records of a later release are skipped.
+            // As in Kafka, records written by a newer release are skipped.
             if let Some(Ok(Some((key, change)))) =
                 record.key.map(|key| records::read(key, record.value))
             {
@@ -275,7 +276,7 @@ impl Machine for ShareShard {
     }
 
     fn begin(&mut self, before: Self, now: Now, end: Offset) {
-        assert!(self.phase == Phase::Loading, "a shard is loaded once");
+        assert!(self.phase == Phase::Loading, "a shard can only be loaded once");
         (self.phase, self.end, self.high_watermark) = (Phase::Active, end, end);
         self.topics_deleted(&before.deleted);
         self.release(now);
@@ -349,5 +350,5 @@ impl Machine for ShareShard {
     }
 }
 
-/// Records share an append up to this size, which is half of what a topic takes by default.
+/// Records are batched into one append up to this size, half of a topic's default maximum batch size.
 const APPEND_BYTES: usize = 512 << 10;

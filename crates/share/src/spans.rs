@@ -1,5 +1,5 @@
-//! The records in flight, as runs of consecutive offsets with one state: the cost of a request does not depend on how
-//! many records it has. What the states mean is decided in [`crate::partition`].
+//! The in-flight records, stored as runs of consecutive offsets with the same state, so that the cost of a request does
+//! not depend on its record count. [`crate::partition`] defines the state transitions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,23 +9,23 @@ use ottla_types::{MonoTime, Offset};
 use crate::api::Member;
 use crate::state::DeliveryState;
 
-/// Counts the changes of a share-partition that must be stored.
+/// A counter of the share-partition changes that must be persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revision(pub(crate) u64);
 
-/// Consecutive records in one state.
+/// Consecutive records with the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Span {
     pub(crate) end: Offset,
     pub(crate) state: DeliveryState,
-    /// The member that holds these available records, and until when.
+    /// The member that has acquired these records, and the lock's expiry. `state` remains `Available` meanwhile.
     pub(crate) lock: Option<(Member, MonoTime)>,
     pub(crate) deliveries: u16,
-    /// The number of records with which they were first delivered.
+    /// The size of the range in which these records were first delivered.
     pub(crate) width: u64,
-    /// Whether a member has rejected them. It is not stored.
+    /// Whether a member rejected the records. Not persisted.
     pub(crate) is_rejected: bool,
-    /// The last change of `state`, or the last release.
+    /// The revision of the last state change or release.
     pub(crate) changed: Revision,
 }
 
@@ -34,7 +34,7 @@ impl Span {
         matches!(self.state, DeliveryState::Acknowledged | DeliveryState::Archived)
     }
 
-    /// Whether it waits for a member.
+    /// Whether the records are available and not acquired.
     pub(crate) fn is_free(&self) -> bool {
         self.state == DeliveryState::Available && self.lock.is_none()
     }
@@ -61,7 +61,7 @@ impl Spans {
         self.end.since(self.start)
     }
 
-    /// Adds records that were never delivered.
+    /// Extends the range to `end` with records that were never delivered.
     pub(crate) fn grow(&mut self, end: Offset) {
         if self.end < end {
             let (state, width) = (DeliveryState::Available, end.since(self.end));
@@ -78,7 +78,7 @@ impl Spans {
         }
     }
 
-    /// Lets a span begin at this offset, if one contains it.
+    /// Splits the span that contains `at`, if any, so that a span starts there.
     fn split(&mut self, at: Offset) {
         if let Some((_, span)) = self.all.range_mut(..at).next_back().filter(|it| at < it.1.end) {
             let rest = span.clone();
@@ -87,20 +87,20 @@ impl Spans {
         }
     }
 
-    /// The spans of exactly these records, as far as they are in flight.
+    /// Splits spans at the bounds of `offsets` and returns the spans within that range.
     pub(crate) fn exactly(&mut self, offsets: Range<Offset>) -> impl Iterator<Item = &mut Span> {
         self.split(offsets.start);
         self.split(offsets.end);
         self.all.range_mut(offsets).map(|(_, span)| span)
     }
 
-    /// The spans that have any of these records.
+    /// The spans that overlap `offsets`.
     pub(crate) fn touching(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Span> {
         let before = self.all.range(..offsets.end).rev().map(|(_, span)| span);
         before.take_while(move |span| offsets.start < span.end)
     }
 
-    /// Forgets the records before `start`, and the complete ones that follow.
+    /// Drops the records before `start`, and the complete records that directly follow.
     pub(crate) fn advance(&mut self, start: Offset) {
         self.grow(start);
         self.split(start);
@@ -109,6 +109,9 @@ impl Spans {
         {
             self.start = first.remove().end;
         }
-        assert!(self.all.is_empty() == (self.start == self.end), "spans cover what is in flight");
+        assert!(
+            self.all.is_empty() == (self.start == self.end),
+            "the spans must cover the in-flight range"
+        );
     }
 }

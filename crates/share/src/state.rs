@@ -1,4 +1,4 @@
-//! What is stored of a share-partition, and how an update changes it.
+//! A share-partition's persisted state, and how updates are merged into it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,33 +7,34 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::api::StateEpoch;
 
-/// The stored state of a record. Of two with the same delivery count the later in this list counts.
+/// A record's persisted delivery state. If two states have the same delivery count, the later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeliveryState {
-    /// It may be delivered.
+    /// The record may be delivered.
     Available,
-    /// A member has processed it.
+    /// A member has processed the record.
     Acknowledged,
-    /// It was rejected or delivered too often, and its dead letter may not be written yet (KIP-1191).
+    /// The record was rejected or reached the delivery count limit, and its dead letter may not be written yet
+    /// (KIP-1191).
     Archiving,
-    /// It is never delivered again.
+    /// The record is never delivered again.
     Archived,
 }
 
-/// Consecutive records in one state.
+/// Consecutive records with the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateBatch {
-    /// The records.
+    /// The records' offsets.
     pub offsets: Range<Offset>,
-    /// Their state.
+    /// The delivery state.
     pub state: DeliveryState,
-    /// How often they were delivered.
+    /// The delivery count.
     pub deliveries: u16,
 }
 
 impl StateBatch {
-    /// Reads first and last offset, state and delivery count; `None` if they make no sense. Locks do not outlast a
-    /// leader, so acquired records are available.
+    /// Converts from first offset, last offset, state and delivery count; `None` if they are invalid. Locks do not
+    /// survive a leader change, so acquired records become available.
     pub fn from_wire((first, last, state, count): (i64, i64, i8, i16)) -> Option<Self> {
         let offsets = Offset::from_wire(first)?..Offset::from_wire(last.checked_add(1)?)?;
         let state = match state {
@@ -47,7 +48,7 @@ impl StateBatch {
         (offsets.start < offsets.end).then_some(Self { offsets, state, deliveries })
     }
 
-    /// First and last offset, state and delivery count.
+    /// Converts to first offset, last offset, state and delivery count.
     pub fn to_wire(&self) -> (i64, i64, i8, i16) {
         let state = match self.state {
             DeliveryState::Available => 0,
@@ -60,19 +61,19 @@ impl StateBatch {
     }
 }
 
-/// Changes of a share-partition.
+/// Changes to a share-partition's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Update {
-    /// All records before it are delivered; `None` if it is not chosen yet, or unchanged.
+    /// The start offset, before which all records are complete; `None` if it is unchanged or not chosen yet.
     pub start: Option<Offset>,
-    /// Acknowledged or archived records from the start on, if known.
+    /// The number of acknowledged or archived records at or after the start offset, if known.
     pub complete: Option<u32>,
     /// Records with a new state.
     pub batches: Vec<StateBatch>,
 }
 
 impl Update {
-    /// Reads start, count and batches; batches that make no sense are left out.
+    /// Converts from start offset, delivery-complete count and batches. Invalid batches are skipped.
     pub fn from_wire(
         start: i64,
         complete: i32,
@@ -82,13 +83,13 @@ impl Update {
         Self { start: Offset::from_wire(start), complete: u32::try_from(complete).ok(), batches }
     }
 
-    /// Start and count.
+    /// The start offset and delivery-complete count as wire values.
     pub fn to_wire(&self) -> (i64, i32) {
         let complete = self.complete.and_then(|count| i32::try_from(count).ok());
         (Offset::option_to_wire(self.start), complete.unwrap_or(-1))
     }
 
-    /// Adds later changes.
+    /// Merges a later update into this one.
     pub(crate) fn add(&mut self, later: &Self) {
         (self.start, self.complete) = (later.start.or(self.start), later.complete);
         let all = self.batches.iter().chain(&later.batches);
@@ -96,19 +97,19 @@ impl Update {
     }
 }
 
-/// The state of a share-partition.
+/// The persisted state of a share-partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// Epoch of its last initialization.
+    /// The epoch of the last initialization.
     pub state_epoch: StateEpoch,
-    /// Epoch of the last leader that has read it.
+    /// The epoch of the last leader that read the state.
     pub leader_epoch: LeaderEpoch,
-    /// The sum of all changes.
+    /// All updates, merged.
     pub records: Update,
 }
 
-/// Sorted batches from `start` on that do not overlap. The higher delivery count wins, and then the later state, so the
-/// order of the batches does not matter.
+/// Merges batches into sorted, non-overlapping batches at or after `start`. The higher delivery count wins, then the
+/// later state, so the input order does not matter.
 pub(crate) fn combine<'a>(
     batches: impl Iterator<Item = &'a StateBatch>,
     start: Offset,
@@ -134,7 +135,7 @@ pub(crate) fn combine<'a>(
     all
 }
 
-/// Appends a batch, or lets the last one grow by it.
+/// Appends a batch, or extends the last batch if the two are adjacent and have the same state and delivery count.
 pub(crate) fn push(all: &mut Vec<StateBatch>, next: StateBatch) {
     match all.last_mut() {
         Some(last)

@@ -1,4 +1,4 @@
-//! The generated code against the schema table: every message in every version.
+//! Checks the generated code against the schema table, for every message in every version.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};

@@ -1,9 +1,9 @@
-//! The faults of a run, drawn from its seed.
+//! Fault injection: the faults of a run are derived from its seed.
 //!
-//! Crashes, torn writes, cut links, slow disks, snapshots, changes of voters, and disks that are lost for good. Never
-//! more than a quorum survives: at most one voter's disk is lost at a time, and only in a dynamic quorum, which can
-//! tell a new disk from the old one. Kafka takes over a directory ([`crate::kafka`]) only while its node is the sole
-//! voter.
+//! The faults are crashes, torn writes, network partitions, slow disks, snapshots, voter changes and permanent disk
+//! loss. They never exceed what a quorum tolerates: at most one voter's disk is lost at a time, and only in a dynamic
+//! quorum, which can distinguish a new disk from the old one. Kafka takes over a directory ([`crate::kafka`]) only
+//! while its node is the sole voter.
 
 use std::time::Duration;
 
@@ -16,28 +16,28 @@ use crate::machine::Chain;
 use crate::network::Weather;
 use crate::world::{Action, Plan, Violation, Voters, World};
 
-/// State of the chaos.
+/// The state of fault injection.
 #[derive(Debug)]
 pub(crate) struct Chaos {
-    /// A voter whose disk is gone, until it is removed from the voters.
+    /// A voter that has lost its disk and is still in the voter set.
     lost: Option<ReplicaKey>,
     mend_at: u64,
 }
 
-/// The plan that belongs to a seed, with the real controller on one voter or on three.
+/// The plan for a seed, with the real controller on one or three voters.
 pub fn controller_plan(seed: u64) -> Plan {
     let mut plan = plan(seed);
     plan.voters = plan.voters.min(3);
     Plan { machine: Controlled::make, arguments: " --controller", ..plan }
 }
 
-/// The plan that belongs to a seed, with three nodes that are controllers and brokers.
+/// The plan for a seed, with three nodes that are both controllers and brokers.
 pub fn cluster_plan(seed: u64) -> Plan {
     let mut random = ottla_testkit::Random::new(seed ^ 0x3c3c_3c3c);
     let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
     let rules = Rules { min_isr: 2, lag_max };
     let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
-    // Then neither followers nor producers wait for syncs.
+    // In this mode neither followers nor producers wait for syncs.
     let lazy = durability == Durability::Os && seed.is_multiple_of(2);
     let weather = Weather {
         loss: *random.choose(&[0, 5, 50]),
@@ -62,28 +62,28 @@ pub fn cluster_plan(seed: u64) -> Plan {
     }
 }
 
-/// As [`cluster_plan`], with clients that use transactions.
+/// Like [`cluster_plan`], with transactional clients.
 pub fn transaction_plan(seed: u64) -> Plan {
     let plan = cluster_plan(seed);
     let brokers = plan.brokers.map(|terms| Terms { transactions: true, ..terms });
     Plan { brokers, arguments: " --transactions", ..plan }
 }
 
-/// As [`cluster_plan`], with share groups and a streams group.
+/// Like [`cluster_plan`], with share groups and a streams group.
 pub fn group_plan(seed: u64) -> Plan {
     let (plan, groups) = (cluster_plan(seed), Some(GroupSettings::from_seed(seed)));
     let brokers = plan.brokers.map(|terms| Terms { groups, ..terms });
     Plan { brokers, arguments: " --groups", ..plan }
 }
 
-/// The plan that belongs to a seed, with a sole voter whose directory Kafka takes over at times.
+/// The plan for a seed, with a sole voter whose directory Kafka occasionally takes over.
 pub fn adoption_plan(seed: u64) -> Plan {
     let kind = if seed.is_multiple_of(2) { Voters::Static } else { Voters::Dynamic { spares: 0 } };
     let machine = if seed % 4 < 2 { Chain::make } else { Controlled::make };
     Plan { voters: 1, kind, machine, arguments: " --adoption", ..plan(seed) }
 }
 
-/// The plan that belongs to a seed.
+/// The plan for a seed, with only the metadata quorum.
 pub fn plan(seed: u64) -> Plan {
     let mut random = ottla_testkit::Random::new(seed ^ 0x5151_5151);
     let (voters, kind) = match random.below(6) {
@@ -101,10 +101,10 @@ pub fn plan(seed: u64) -> Plan {
     Plan { voters, kind, weather, machine: Chain::make, brokers: None, arguments: "" }
 }
 
-/// Runs one seed: chaos, then calm weather in which the cluster must make progress.
+/// Runs one seed: a fault phase, then a fault-free recovery phase in which the cluster must make progress.
 ///
 /// # Errors
-/// A violated invariant, or no progress in calm weather.
+/// Fails if an invariant is violated or the cluster does not recover.
 pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<(), Violation> {
     world.start()?;
     world.chaos = Some(Chaos { lost: None, mend_at: 0 });
@@ -121,7 +121,7 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
         return Ok(());
     }
     if world.acknowledgements() == before {
-        return Err(world.violation("no progress in calm weather".to_owned()));
+        return Err(world.violation("no progress after the faults stopped".to_owned()));
     }
     world.everybody_has_caught_up()?;
     match world.cluster.as_mut().and_then(Cluster::unhealed) {
@@ -131,10 +131,10 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
 }
 
 impl World {
-    /// Ends the chaos: links are mended, every node runs.
+    /// Starts the recovery phase: stops injecting faults, restores all links and starts every node.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn calm(&mut self) -> Result<(), Violation> {
         self.chaos = None;
         self.slow_disk = None;
@@ -151,17 +151,17 @@ impl World {
 
     fn everybody_has_caught_up(&self) -> Result<(), Violation> {
         let Some(leader) = self.leader() else {
-            return Err(self.violation("no leader in calm weather".to_owned()));
+            return Err(self.violation("no leader after the faults stopped".to_owned()));
         };
         let end = self.log_end(leader);
         let voters = self.voters_at(leader).unwrap_or_default();
         for node in (0..self.len()).filter(|node| voters.is_voter(self.key(*node))) {
-            // Records that the leader has just committed may still be on their way.
+            // Records that the leader has just committed may still be in flight.
             if self.log_end(node) + 200 < end {
                 let (name, have) = (node + 1, self.log_end(node));
-                return Err(
-                    self.violation(format!("node {name} is at {have}, the leader at {end}"))
-                );
+                return Err(self.violation(format!(
+                    "node {name} has not caught up: its log ends at {have}, the leader's at {end}"
+                )));
             }
         }
         Ok(())
@@ -194,11 +194,11 @@ impl World {
             }
             4 => self.network.isolate(at, nodes),
             5 => {
-                // The same, but always for the leader.
+                // Isolate the leader instead of a random node.
                 let leader = self.leader().unwrap_or(at);
                 self.network.isolate(leader, nodes);
             }
-            // All other faults need more than one node.
+            // A single node gets a Kafka takeover in place of the faults that need several nodes.
             6 | 10 | 11 if nodes == 1 => self.kafka_takes_a_turn(at)?,
             6 if at != other => self.network.cut(at, other),
             7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(at),
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// Stops a node in order, as an operator does.
+    /// Shuts a node down cleanly and schedules its restart.
     fn stop_for_a_while(&mut self, at: usize) -> Result<(), Violation> {
         if self.nodes[at].running.is_some() {
             self.say(at, "stops");
@@ -259,7 +259,7 @@ impl World {
         self.change_voters(change).map(|_| ())
     }
 
-    // A disk may be lost if no voter's disk is lost already, and its loss leaves a majority.
+    // Wipes a disk only if no voter's disk is already lost and a majority of voters remains.
     fn lose_a_disk(&mut self, chaos: &mut Chaos, at: usize) {
         let dynamic = self.nodes[at].static_voters.is_empty();
         let sets: Vec<_> = (0..self.len()).filter_map(|node| self.voters_at(node)).collect();

@@ -1,7 +1,7 @@
-//! Brokers and administrators that send random requests to a simulated controller.
+//! Brokers and admin clients that send random requests to a simulated controller.
 //!
-//! They know the leader's own image, so most requests make sense. Some are out of date or wrong, and must be refused
-//! without any effect.
+//! They read the leader's image, so most requests are valid. Some are stale or invalid, and must be rejected without
+//! any effect.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +18,20 @@ use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, NodeId, To
 use crate::controlled::CLUSTER;
 use crate::event::Ask;
 
-/// The config that clients set, to values that grow.
+/// The topic config that clients set, to increasing values.
 pub(crate) const VALUE: &str = "retention.ms";
 
 const BROKERS: u64 = 4;
 const TOPICS: u64 = 5;
 
-/// A request, and what is needed to check its answer.
+/// A request and the context needed to check its response.
 pub(crate) struct Client {
     pub(crate) request: Request,
     pub(crate) pending: Pending,
     pub(crate) asks: Vec<Ask>,
 }
 
-/// What the answer is checked for.
+/// The check to apply to a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pending {
     Register(NodeId),
@@ -49,7 +49,7 @@ fn other(request: Request) -> Client {
     Client { request, pending: Pending::Other, asks: Vec::new() }
 }
 
-/// The next request, or `None` if the drawn one makes no sense now.
+/// Generates a random request; returns `None` if the chosen request type does not apply to the current image.
 pub(crate) fn ask(random: &mut Random, now: Now, image: &ClusterImage) -> Option<Client> {
     Some(match random.below(40) {
         0..=3 => register(random),
@@ -70,13 +70,13 @@ pub(crate) fn ask(random: &mut Random, now: Now, image: &ClusterImage) -> Option
 }
 
 fn broker(random: &mut Random) -> NodeId {
-    NodeId(u32::try_from(random.below(BROKERS)).expect("a few") + 1)
+    NodeId(u32::try_from(random.below(BROKERS)).expect("broker ids are small") + 1)
 }
 
 fn registered(random: &mut Random, image: &ClusterImage) -> Option<(NodeId, BrokerEpoch)> {
     let node = broker(random);
     let known: &BrokerRegistration = image.broker(node)?;
-    // Some brokers do not know their latest registration yet.
+    // Occasionally use a stale broker epoch.
     let behind = if random.once_in(20) { 1 } else { 0 };
     Some((node, BrokerEpoch(known.epoch.0.saturating_sub(behind))))
 }
@@ -92,7 +92,7 @@ fn directory(node: NodeId, number: u64) -> DirectoryId {
 
 fn register(random: &mut Random) -> Client {
     let node = broker(random);
-    let port = 9092 + u16::try_from(node.0).expect("a few");
+    let port = 9092 + u16::try_from(node.0).expect("broker ids are small");
     let endpoint = Endpoint {
         name: "PLAINTEXT".to_owned(),
         host: "localhost".to_owned(),
@@ -132,8 +132,9 @@ fn create(random: &mut Random) -> Client {
     let name = format!("t{}", random.below(TOPICS));
     let topic = NewTopic {
         name,
-        partitions: i32::try_from(1 + random.below(3)).expect("a few"),
-        replication_factor: i16::try_from(1 + random.below(3)).expect("a few"),
+        partitions: i32::try_from(1 + random.below(3)).expect("the partition count is small"),
+        replication_factor: i16::try_from(1 + random.below(3))
+            .expect("the replication factor is small"),
         ..NewTopic::default()
     };
     let validate_only = random.once_in(10);
@@ -156,7 +157,7 @@ fn grow(random: &mut Random, image: &ClusterImage) -> Option<Client> {
     let topic = topic(random, image)?;
     let more = MorePartitions {
         name: topic.name.to_string(),
-        count: i32::try_from(1 + random.below(6)).expect("a few"),
+        count: i32::try_from(1 + random.below(6)).expect("the partition count is small"),
         assignments: None,
     };
     let request = CreatePartitions { topics: vec![more], validate_only: random.once_in(10) };
@@ -197,13 +198,15 @@ fn elect(random: &mut Random, image: &ClusterImage) -> Option<Client> {
     Some(other(Request::ElectLeaders(ElectLeaders { kind, partitions })))
 }
 
-/// Moves partitions to random brokers, or cancels moves.
+/// Reassigns partitions to random brokers, or cancels their reassignments.
 fn reassign(random: &mut Random, image: &ClusterImage) -> Option<Client> {
     let topic = topic(random, image)?;
     let targets = topic.partitions.keys().map(|partition| {
         let mut brokers: Vec<i32> = (1..=BROKERS).filter_map(|id| id.try_into().ok()).collect();
         random.shuffle(&mut brokers);
-        brokers.truncate(usize::try_from(1 + random.below(3)).expect("a few"));
+        brokers.truncate(
+            usize::try_from(1 + random.below(3)).expect("the replication factor is small"),
+        );
         (partition.to_wire(), (!random.once_in(3)).then_some(brokers))
     });
     let topics = vec![(topic.name.to_string(), targets.collect())];
@@ -285,7 +288,7 @@ fn quota(random: &mut Random) -> Client {
     other(Request::AlterQuotas(AlterQuotas { entries: vec![change], validate_only: false }))
 }
 
-/// A small table of config rules.
+/// Minimal config rules for the simulated controller.
 pub(crate) struct Rules;
 
 impl ConfigRules for Rules {

@@ -1,7 +1,7 @@
-//! Brokers and their clients above the simulated quorum: every node is a controller and a broker.
+//! Brokers and their clients on top of the simulated quorum: every node is both a controller and a broker.
 //!
-//! A [`Broker`] is the shell around the real cores and executes one [`Step`] at a time. Its outputs are collected in an
-//! [`Out`], which the world executes: messages take time or get lost, syncs take time, and events go to the invariants.
+//! A [`Broker`] drives the real state machines, one [`Step`] at a time. Its outputs are collected in an [`Out`], which
+//! the world executes: messages are delayed or lost, syncs take time, and events are passed to the invariants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,24 +48,25 @@ use group_clients::{FIRST_ADDRESS, GroupClients};
 pub use group_settings::GroupSettings;
 use message::{About, Ask, Message};
 
-/// Settings of the topics in a simulated cluster.
+/// The topic and workload settings of a simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// `min.insync.replicas` and `replica.lag.time.max.ms`.
     pub rules: Rules,
     /// `ottla.durability`.
     pub durability: Durability,
-    /// Whether partitions are reassigned to other replicas while they are used.
+    /// Whether partitions are reassigned while they are in use.
     pub moves: bool,
-    /// Whether data stay in memory for long, as when no client waits for a sync.
+    /// Whether data stays unsynced for a long time, as it does when no client waits for a sync.
     pub lazy: bool,
-    /// Whether there are transactions.
+    /// Whether the run has transactional clients.
     pub transactions: bool,
     /// The settings of share groups and the streams group, if the run has them.
     pub groups: Option<GroupSettings>,
 }
 
-/// Something that happens to brokers or clients. `life` names a process; a step for an earlier one is dropped.
+/// A scheduled action of a broker or client. `generation` identifies a broker process; steps for an earlier process are
+/// dropped.
 #[derive(Debug)]
 pub(crate) enum Step {
     Deliver { to: usize, message: Box<Message> },
@@ -117,7 +118,8 @@ impl Out {
     }
 }
 
-/// Open requests by node, incarnation and token of the controller; with the broker that asked, and its life.
+/// Pending controller requests, keyed by the controller's node, incarnation and token. The value holds the requesting
+/// broker, its generation and the request's purpose.
 type Questions = BTreeMap<(usize, u64, Token), (usize, u64, About)>;
 
 /// All brokers and clients.
@@ -126,23 +128,23 @@ pub(crate) struct Cluster {
     clients: Clients,
     group_clients: GroupClients,
     terms: Terms,
-    /// The newest committed metadata.
+    /// The latest committed metadata.
     truth: ClusterImage,
     questions: Questions,
-    /// Brokers that are about to get a new image.
+    /// For each broker, whether a new image is scheduled to be published.
     publishing: Vec<bool>,
-    /// How far the wall clock of each node is off, in milliseconds.
+    /// The wall clock skew of each node, in milliseconds.
     skews: Vec<i64>,
-    /// The last process that lost power while some of its data were only in the memory of other brokers.
+    /// The last process to lose power while its unsynced data existed only in the memory of other brokers.
     dark: Option<(NodeId, IncarnationId)>,
-    /// High watermarks when the calm phase began; `copied` is how far each copy was then.
+    /// The high watermarks at the start of the recovery phase. The next field holds the copy positions at that time.
     calm: BTreeMap<Partition, Offset>,
     copied: Vec<u64>,
 }
 
 impl Cluster {
     pub(crate) fn new(nodes: usize, terms: Terms) -> Self {
-        let node = |at: usize| NodeId(u32::try_from(at).expect("a few") + 1);
+        let node = |at: usize| NodeId(u32::try_from(at).expect("node ids are small") + 1);
         Self {
             brokers: (0..nodes).map(|at| Broker::new(at, node(at))).collect(),
             clients: Clients::new(nodes, terms),
@@ -158,7 +160,7 @@ impl Cluster {
         }
     }
 
-    /// The time on a node's clocks.
+    /// The time on a node's clocks, including its skew.
     fn now(&self, at: usize, now: Now) -> Now {
         let skew = self.skews.get(at).copied().unwrap_or_default();
         Now { wall: WallTime::from_millis(now.wall.as_millis() + skew), ..now }
@@ -221,7 +223,7 @@ impl Cluster {
     ) -> Option<()> {
         let now = self.now(to, now);
         match message {
-            // The world hands it to the controller.
+            // The world passes it to the controller.
             Message::Ask(_) => {}
             Message::Answer { life, about, response } => {
                 let broker = self.broker(to, life)?;
@@ -292,7 +294,7 @@ impl Cluster {
         Some(())
     }
 
-    /// Notes committed metadata, and reports them to the invariants when the first node knows them.
+    /// Records newly committed metadata and reports it to the invariants, as soon as the first node has applied it.
     fn learn(&mut self, image: &ClusterImage, out: &mut Out) {
         if image.end() <= self.truth.end() {
             return;
@@ -325,7 +327,7 @@ impl Cluster {
 
 /// The index of a node.
 fn place(node: NodeId) -> usize {
-    usize::try_from(node.0).expect("a few") - 1
+    usize::try_from(node.0).expect("node ids are small") - 1
 }
 
 impl World {
@@ -361,7 +363,7 @@ impl World {
             let serves = |at: &usize| {
                 self.nodes[*at].running.as_ref().is_some_and(|running| running.serves.is_some())
             };
-            // Includes a controller that does not know yet that another one leads.
+            // This includes a deposed controller that has not yet learned of its successor.
             let controllers: Vec<usize> = (0..self.nodes.len()).filter(serves).collect();
             if !controllers.is_empty() {
                 let to = *self.random.choose(&controllers);
@@ -403,7 +405,7 @@ impl World {
         self.propose_all(at)
     }
 
-    /// Lets a node's controller propose all that it has decided.
+    /// Proposes all pending batches of a node's controller.
     pub(crate) fn propose_all(&mut self, at: usize) -> Result<(), Violation> {
         let now = self.now();
         let mut effects = Effects::default();
@@ -411,7 +413,8 @@ impl World {
         self.finish(at, effects)
     }
 
-    /// Follows a step of a node's quorum: sends the answers of its controller, and tells its broker of new metadata.
+    /// Runs after each quorum step of a node: sends its controller's responses and schedules the publication of new
+    /// metadata to its broker.
     pub(crate) fn metadata_moved(&mut self, at: usize) -> Result<(), Violation> {
         let incarnation = self.nodes[at].incarnation;
         let (Some(cluster), Some(running)) = (&mut self.cluster, &mut self.nodes[at].running)
@@ -430,7 +433,7 @@ impl World {
             let effective = cluster.brokers[at].process.as_ref().map(|process| process.image.end());
             let news = effective.is_some_and(|end| end < image.stable().end());
             if news && !std::mem::replace(&mut cluster.publishing[at], true) {
-                // Now and then the publisher is busy for long.
+                // Occasionally the metadata publisher stalls.
                 let most = if self.random.once_in(50) { 3_000_000 } else { 10_000 };
                 let wait = Duration::from_micros(self.random.below(most));
                 out.step(wait, Step::Image { at });
@@ -439,7 +442,7 @@ impl World {
         self.carry_out(out)
     }
 
-    /// Starts the broker of a node that has started.
+    /// Starts the broker on a node that has just started.
     pub(crate) fn start_broker(&mut self, at: usize) -> Result<(), Violation> {
         let mut out = Out::default();
         let Some(cluster) = &mut self.cluster else { return Ok(()) };
@@ -447,7 +450,7 @@ impl World {
         self.carry_out(out)
     }
 
-    /// Ends the broker of a node that crashes.
+    /// Crashes the broker on a node.
     pub(crate) fn crash_broker(&mut self, at: usize) {
         let Some(cluster) = &mut self.cluster else { return };
         let (seed, killed) = (self.random.bits(), self.random.once_in(3));
@@ -457,8 +460,8 @@ impl World {
             2 => CrashMode::Subset(seed),
             _ => CrashMode::Blocks { seed, size: 512 },
         };
-        // Without syncs, data that a power cut destroys must be in the memory of other brokers: it only happens while
-        // all replicas are in sync.
+        // With `ottla.durability=os`, data destroyed by a power loss must survive in the memory of other brokers, so
+        // power is lost only while all replicas are in sync.
         let os = cluster.terms.durability == Durability::Os;
         let spared = os && !cluster.is_whole();
         let mode = if killed || spared { CrashMode::Everything } else { power };
@@ -470,21 +473,23 @@ impl World {
         cluster.questions.retain(|(asked, ..), _| *asked != at);
     }
 
-    /// Stops the broker of a node in order.
+    /// Shuts down the broker on a node cleanly.
     pub(crate) fn stop_broker(&mut self, at: usize) {
         let Some(cluster) = &mut self.cluster else { return };
         cluster.brokers[at].stop();
         cluster.questions.retain(|(asked, ..), _| *asked != at);
     }
 
-    /// Sets the wall clock of a node to a random time within a day of the right one.
+    /// Skews the wall clock of a node by a random amount of up to a day in either direction.
     pub(crate) fn jump_clock(&mut self, at: usize) {
         const DAY_MS: u64 = 24 * 3600 * 1000;
-        let skew = i64::try_from(self.random.below(2 * DAY_MS)).expect("days are short");
+        let skew = i64::try_from(self.random.below(2 * DAY_MS))
+            .expect("two days in milliseconds fit in i64");
         if let Some(cluster) = &mut self.cluster {
-            cluster.skews[at] = skew - i64::try_from(DAY_MS).expect("a day is short");
+            cluster.skews[at] =
+                skew - i64::try_from(DAY_MS).expect("a day in milliseconds fits in i64");
         }
-        self.say(at, "has its clock set");
+        self.say(at, "has a wall clock jump");
     }
 
     /// Starts the clients.

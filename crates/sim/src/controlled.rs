@@ -1,8 +1,8 @@
-//! The real controller as the state machine above the simulated quorum.
+//! The real controller as the state machine on top of the simulated quorum.
 //!
-//! Clients are simulated here too: the leader gets random requests, under names that repeat, from brokers that may be
-//! out of date. The shell around the core does what the broker's does: after a refused proposal the controller is
-//! activated again, once everything in the log is committed.
+//! Clients are simulated here too: the leader receives random requests, with recurring names, from brokers that may be
+//! stale. The driver around the controller behaves like the real one: after a rejected proposal it reactivates the
+//! controller once the entire log is committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,36 +24,36 @@ use crate::machine::Machine;
 
 /// The id of the simulated cluster.
 pub(crate) const CLUSTER: &str = "sim";
-/// Silence after which a broker is fenced.
+/// The broker session timeout: a broker that sends no heartbeat for this long is fenced.
 pub(crate) const SESSION: Duration = Duration::from_secs(5);
 
-/// A controller, and the image of what is committed on its node.
+/// A controller, and the image of the metadata committed on its node.
 pub struct Controlled {
     controller: Controller,
     image: ClusterImage,
-    /// The epoch in which this node serves.
+    /// The epoch in which this node is the active controller.
     leads: Option<LeaderEpoch>,
     proposals: VecDeque<Proposal>,
-    /// Whether simulated brokers send the requests, and not random clients.
+    /// Whether requests come from simulated brokers rather than from random clients.
     has_brokers: bool,
-    /// Answers to these brokers.
+    /// The responses to the simulated brokers.
     answers: Vec<(Token, Response)>,
-    /// What the answer to each request is checked for.
+    /// The check to apply to each pending request's response.
     pending: BTreeMap<Token, clients::Pending>,
     said: Vec<Said>,
 }
 
 impl Controlled {
-    /// For [`crate::MakeMachine`]: a controller that gets random requests.
+    /// A [`crate::MakeMachine`] for a controller that receives random requests.
     pub fn make(node: NodeId, seed: u64) -> Box<dyn Machine> {
         let mut config = config(node, seed);
-        // Soon enough to happen within a short run.
+        // Short enough to trigger within a short run.
         config.unclean_interval = Duration::from_secs(5);
         config.balance_interval = Some(Duration::from_secs(7));
         Box::new(Self::new(config, false))
     }
 
-    /// For [`crate::MakeMachine`]: a controller that gets requests of simulated brokers.
+    /// A [`crate::MakeMachine`] for a controller that receives requests from simulated brokers.
     pub fn make_for_brokers(node: NodeId, seed: u64) -> Box<dyn Machine> {
         let mut config = config(node, seed);
         config.session_timeout = SESSION;
@@ -75,10 +75,11 @@ impl Controlled {
         }
     }
 
-    /// Activates the controller, if everything in the log is committed.
+    /// Activates the controller if the entire log is committed.
     fn activate(&mut self, now: Now, next: Offset) {
         let Some(epoch) = self.leads.filter(|_| self.image.end() == next) else { return };
-        let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).expect("Kafka's levels");
+        let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false)
+            .expect("the default feature levels are valid");
         let activation = Activation {
             epoch,
             image: self.image.clone(),
@@ -151,7 +152,7 @@ impl Machine for Controlled {
         for value in &proposal.values {
             batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(value));
         }
-        Some(batch.build().expect("the controller's batches fit"))
+        Some(batch.build().expect("the controller's records fit in a batch"))
     }
 
     fn refused(&mut self) {
@@ -160,12 +161,12 @@ impl Machine for Controlled {
 
     fn apply(&mut self, committed: &Committed) {
         let before = self.image.clone();
-        let batch = Batch::parse(committed.batch.clone()).expect("committed batches are whole");
+        let batch = Batch::parse(committed.batch.clone()).expect("committed batches are valid");
         if batch.header().attributes.is_control() {
             self.image.advance(committed.end, committed.epoch);
         } else {
             let applied = self.image.apply_batch(committed.base, committed.epoch, &records(&batch));
-            applied.expect("what a controller decided fits its image");
+            applied.expect("a controller's records apply to its own image");
         }
         for changed in ImageDelta::between(&before, &self.image).partitions {
             let Some(state) = changed.state.new else { continue };
@@ -176,7 +177,7 @@ impl Machine for Controlled {
             });
         }
         if let Some(next) = self.controller.next_offset() {
-            // Control batches of the quorum count too, and may end beyond the controller's next offset.
+            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
             self.controller.committed(committed.end.min(next));
             self.drain();
         }
@@ -209,15 +210,17 @@ impl Machine for Controlled {
     }
 
     fn snapshot(&self) -> Vec<Vec<u8>> {
-        assert!(!self.image.in_transaction(), "batches hold whole transactions");
-        let bytes = |record: &Record| record.encode().expect("it was decoded").to_vec();
+        assert!(!self.image.in_transaction(), "a metadata transaction never spans batches");
+        let bytes = |record: &Record| {
+            record.encode().expect("a decoded record can be encoded again").to_vec()
+        };
         self.image.snapshot().iter().map(bytes).collect()
     }
 
     fn install(&mut self, id: SnapshotId, snapshot: &Snapshot) {
         let records: Vec<Record> = snapshot.batches.iter().flat_map(records).collect();
         let image = ClusterImage::from_snapshot(&records, id.end, id.epoch);
-        self.image = image.expect("a snapshot of ours can be read");
+        self.image = image.expect("a snapshot that the simulation wrote can be read");
     }
 
     fn digest(&self) -> u64 {
@@ -230,15 +233,16 @@ fn config(node: NodeId, seed: u64) -> ControllerConfig {
 }
 
 fn records(batch: &Batch) -> Vec<Record> {
-    let records = batch.records(&DecompressLimits::default()).expect("not compressed");
+    let records =
+        batch.records(&DecompressLimits::default()).expect("the records are not compressed");
     let record = |record: Result<ottla_record::Record, _>| {
-        let value = record.expect("whole batches hold whole records").value;
-        Record::decode(value.unwrap_or_default()).expect("a metadata record")
+        let value = record.expect("a valid batch holds valid records").value;
+        Record::decode(value.unwrap_or_default()).expect("the value is a metadata record")
     };
     records.map(record).collect()
 }
 
-/// What an answer tells its client.
+/// Extracts the results that a response acknowledges to its client.
 impl clients::Pending {
     fn answers(self, response: &Response) -> Vec<Answer> {
         match (self, response) {

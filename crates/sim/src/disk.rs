@@ -1,4 +1,4 @@
-//! A simulated disk: what was synced survives a crash, the rest may survive, vanish or be torn.
+//! A simulated disk: synced data survives a crash; unsynced data may survive, vanish or be torn.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::machine::Machine;
 /// One metadata directory.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    /// Its number.
+    /// The disk's id in the simulation.
     pub id: DiskId,
     /// Its `directory.id`.
     pub directory: DirectoryId,
@@ -27,18 +27,18 @@ pub struct SimDisk {
     pub wal: Option<Bytes>,
     /// `quorum-state`.
     pub quorum_state: Option<Bytes>,
-    /// Batches of the metadata log.
+    /// The batches of the metadata log.
     pub log: Vec<Bytes>,
-    /// Where that log starts.
+    /// The start offset of the metadata log.
     pub log_start: Offset,
-    /// Number of batches that are synced.
+    /// The number of synced batches.
     pub synced: usize,
     /// Complete snapshots.
     pub snapshots: BTreeMap<SnapshotId, Bytes>,
 }
 
 impl SimDisk {
-    /// A formatted disk. Voters go into the bootstrap checkpoint.
+    /// Creates a formatted disk. The voters are written to the bootstrap checkpoint.
     pub fn format(id: DiskId, directory: DirectoryId, voters: Option<&VoterSet>) -> Self {
         let mut disk = Self {
             id,
@@ -61,29 +61,32 @@ impl SimDisk {
         disk
     }
 
-    /// Where the metadata log ends.
+    /// The end offset of the metadata log.
     pub fn log_end(&self) -> Offset {
         self.log.last().map_or(self.log_start, |bytes| batch(bytes).header().next_offset())
     }
 
-    /// Identities of the batches in the metadata log.
+    /// The ids of the batches in the metadata log.
     pub fn batches(&self) -> Vec<BatchId> {
         self.log.iter().map(BatchId::of).collect()
     }
 
-    /// A snapshot's content.
+    /// Reads a snapshot.
     pub fn snapshot(&self, id: SnapshotId) -> Snapshot {
-        let bytes = self.snapshots.get(&id).expect("it is there").clone();
+        let bytes = self.snapshots.get(&id).expect("the snapshot is on this disk").clone();
         Snapshot::read(id, bytes).expect("snapshots are complete")
     }
 
-    /// Loads a state machine from the newest snapshot and the log behind it; returns whether that is possible. If not,
-    /// the missing part is in a snapshot beyond the log, which is installed next.
+    /// Loads a state machine from the latest snapshot and the log after it. Returns false if records are missing
+    /// between the two; they are then in a snapshot beyond the log end, which is installed next.
     pub fn load(&self, machine: &mut dyn Machine) -> bool {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
         if covered < self.log_start {
-            assert!(!ahead.is_empty(), "what a log lost is in a snapshot");
+            assert!(
+                !ahead.is_empty(),
+                "records missing from the log must be covered by a snapshot"
+            );
             return false;
         }
         if let Some(id) = snapshot {
@@ -95,12 +98,12 @@ impl SimDisk {
                 machine.apply(&committed);
             }
         }
-        // Events of the past were reported when they happened.
+        // Discard the replayed events; they were reported when they first happened.
         machine.said();
         true
     }
 
-    /// What a starting node finds on the disk.
+    /// The disk contents as a starting node reads them.
     pub fn found(&self) -> Disk {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
@@ -126,7 +129,7 @@ impl SimDisk {
         }
     }
 
-    /// Appends a batch, without a sync.
+    /// Appends a batch without syncing it.
     pub fn append(&mut self, committed: &Committed) {
         assert_eq!(committed.base, self.log_end(), "the metadata log has no gaps");
         self.log.push(committed.batch.clone());
@@ -152,17 +155,17 @@ impl SimDisk {
         }
     }
 
-    /// Starts the metadata log over at the end of a snapshot.
+    /// Clears the metadata log and restarts it at the end offset of a snapshot.
     pub fn install(&mut self, id: SnapshotId) {
         self.log.clear();
         self.synced = 0;
         self.log_start = id.end;
     }
 
-    /// Deletes the start of the metadata log as far as a snapshot covers it; returns where the log starts now. As in
-    /// Kafka, only synced batches are deleted.
+    /// Deletes the prefix of the metadata log that a snapshot covers; returns the new log start offset. As in Kafka,
+    /// only synced batches are deleted.
     pub fn cut_log(&mut self) -> Offset {
-        // A fetched snapshot that is not installed yet does not count: it is ahead of this log.
+        // Ignore a fetched snapshot that is not installed yet: it is ahead of this log.
         let (covered, _) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = covered.map_or(Offset::ZERO, |id| id.end);
         let gone = |bytes: &&Bytes| batch(bytes).header().next_offset() <= covered;
@@ -174,7 +177,7 @@ impl SimDisk {
         self.log_start
     }
 
-    /// Cuts the power while `writing` is under way.
+    /// Simulates a power loss while `writing` is in progress.
     pub fn crash(&mut self, random: &mut Random, writing: Option<&Persist>) {
         let unsynced = self.log.len() - self.synced;
         let kept = if unsynced == 0 { 0 } else { random.index(unsynced + 1) };
@@ -188,7 +191,7 @@ impl SimDisk {
             self.write(write);
         }
         match rest.first() {
-            // An append may be written in part; a replacement leaves the old file or the new one.
+            // An append may be partially written; a replacement leaves either the old file or the new one.
             Some(FileWrite::Wal(bytes)) => {
                 let mut part = bytes.slice(..random.index(bytes.len() + 1)).to_vec();
                 if !part.is_empty() && random.once_in(3) {
@@ -205,7 +208,7 @@ impl SimDisk {
     }
 }
 
-/// A batch of the metadata log, as the quorum hands it out.
+/// A metadata log batch in the form in which the quorum emits it.
 pub(crate) fn committed(bytes: &Bytes) -> Committed {
     let batch = batch(bytes);
     let header = batch.header();
@@ -219,5 +222,5 @@ pub(crate) fn committed(bytes: &Bytes) -> Committed {
 }
 
 fn batch(bytes: &Bytes) -> Batch {
-    Batch::parse_checked(bytes.clone()).expect("the simulation keeps whole batches")
+    Batch::parse_checked(bytes.clone()).expect("the simulation stores only valid batches")
 }

@@ -1,6 +1,6 @@
-//! What happened in a simulated cluster, as the invariants see it.
+//! The events of a simulated cluster, as the invariants see them.
 //!
-//! Replicas are identified by their disks, not by their nodes: a node whose disk was wiped is a new replica.
+//! Metadata replicas are identified by their disks, not by their nodes: a node whose disk was wiped is a new replica.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,31 +14,31 @@ use ottla_types::{MonoTime, NodeId, PartitionIndex, TopicId, Uuid};
 
 use crate::group_event::{ShareEvent, StreamsEvent};
 
-/// Number of a disk in the simulation; a wiped disk gets a new one.
+/// The id of a disk in the simulation; a wiped disk gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskId(pub u32);
 
-/// A batch, by place and content.
+/// Identifies a batch by its position and content.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct BatchId {
-    /// Offset of its first record.
+    /// The offset of the first record.
     pub base: u64,
-    /// Offset after its last record.
+    /// The offset after the last record.
     pub end: u64,
-    /// Epoch of the leader that proposed it.
+    /// The epoch of the leader that proposed the batch.
     pub epoch: u32,
-    /// Its checksum.
+    /// The batch's checksum.
     pub crc: u32,
 }
 
 impl BatchId {
-    /// The identity of a batch.
+    /// The id of a batch.
     ///
     /// # Panics
-    /// If the bytes are not a whole batch.
+    /// Panics if the bytes are not a valid batch.
     pub fn of(bytes: &Bytes) -> Self {
         let batch =
-            Batch::parse_checked(bytes.clone()).expect("the simulation keeps whole batches");
+            Batch::parse_checked(bytes.clone()).expect("the simulation stores only valid batches");
         let header = batch.header();
         Self {
             base: header.base_offset.0,
@@ -55,48 +55,48 @@ impl fmt::Debug for BatchId {
     }
 }
 
-/// Requests to a controller, its answers, and its state.
+/// An event that a state machine reports: a controller request, a response or a state change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// A client asked for something that undoes earlier answers.
+    /// A client sent a request that may undo earlier acknowledged results.
     Asked(Ask),
-    /// A client was told that something is done.
+    /// A result was acknowledged to a client.
     Answered(Answer),
-    /// The controller begins to lead with this state.
+    /// The controller became active with this state.
     Leads(Arc<View>),
-    /// A partition was changed by a committed batch.
+    /// A committed batch changed a partition.
     Partition {
-        /// Id of its topic.
+        /// The topic id.
         topic: Uuid,
-        /// Its number.
+        /// The partition index.
         partition: u32,
         /// Its leader epoch and partition epoch.
         epochs: [u32; 2],
     },
 }
 
-/// A request that may undo an answer.
+/// A request that may undo an acknowledged result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// Deletes this topic.
     DeleteTopic(Uuid),
-    /// Unregisters a broker, with any registration up to this epoch.
+    /// Unregisters a broker, covering every registration up to this epoch.
     Unregister {
         /// The broker.
         node: u32,
-        /// The epoch that it had.
+        /// The broker epoch at the time of the request.
         epoch: u64,
     },
 }
 
-/// Something that a client may rely on.
+/// A result that was acknowledged to a client, which may rely on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The topic exists.
     TopicCreated(Uuid),
     /// The topic does not exist and never will again.
     TopicDeleted(Uuid),
-    /// The broker is registered in this epoch.
+    /// The broker is registered with this epoch.
     Registered {
         /// The broker.
         node: u32,
@@ -105,12 +105,12 @@ pub enum Answer {
     },
     /// No other client gets these producer ids.
     ProducerIds {
-        /// The first of them.
+        /// The first id of the block.
         first: u64,
-        /// The one after the last of them.
+        /// The end of the block (exclusive).
         end: u64,
     },
-    /// A topic has a config. Values grow from request to request.
+    /// A topic config was set. Values increase from request to request.
     Configured {
         /// The topic.
         topic: Uuid,
@@ -119,18 +119,18 @@ pub enum Answer {
     },
 }
 
-/// What a leader knows when it begins to serve.
+/// A controller's state at the moment it becomes active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// Topics, each with the value of the config that clients set.
+    /// The topics, each with the value of the config that clients set.
     pub topics: BTreeMap<Uuid, Option<u64>>,
     /// Brokers and their epochs.
     pub brokers: BTreeMap<u32, u64>,
-    /// First producer id that is free.
+    /// The first unallocated producer id.
     pub next_producer_id: u64,
 }
 
-/// A partition, by the id of its topic and its number.
+/// A partition, identified by topic id and partition index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub TopicId, pub PartitionIndex);
 
@@ -143,7 +143,7 @@ impl fmt::Debug for Partition {
 /// A number that was copied from one of several inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The transaction, as its client counts them.
+    /// The transaction's id, as assigned by its client.
     pub attempt: u64,
     /// The input.
     pub input: u32,
@@ -164,143 +164,144 @@ impl Copied {
         let long = |at: usize| {
             bytes[at..at + 8].iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
         };
-        let input = u32::try_from(long(4) & u64::from(u32::MAX)).expect("four bytes");
+        let input =
+            u32::try_from(long(4) & u64::from(u32::MAX)).expect("the value is masked to 32 bits");
         Self { attempt: long(0), input, number: long(12) }
     }
 }
 
-/// A batch of a transaction, as a consumer reads it.
+/// A transactional batch, as a consumer reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InTransaction {
-    /// Offset of its first record.
+    /// The offset of the first record.
     pub base: u64,
-    /// Its producer.
+    /// The producer id.
     pub producer: u64,
     /// The producer's epoch.
     pub epoch: u16,
-    /// Whether the consumer takes the transaction as committed.
+    /// Whether the consumer treats the transaction as committed.
     pub counts: bool,
-    /// What is in it.
+    /// The records in the batch.
     pub copied: Vec<Copied>,
 }
 
-/// What a broker did with its replica of a partition.
+/// An event of a broker's partition replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrokerEvent {
-    /// A process opened the log and found this.
+    /// A process opened the log.
     Opened {
-        /// First offset that may be read.
+        /// The log start offset.
         start: u64,
-        /// Offset up to which the process knows the log to be on disk.
+        /// The offset up to which the process knows the log to be synced.
         synced: u64,
-        /// Its batches.
+        /// The batches in the log.
         batches: Vec<BatchId>,
     },
     /// Batches were appended.
     Appended(Vec<BatchId>),
-    /// All batches from an offset on were removed.
+    /// The log was truncated.
     Cut {
-        /// Where the log starts now.
+        /// The new log start offset.
         start: u64,
-        /// Where the log ends now.
+        /// The new log end offset.
         end: u64,
     },
-    /// The replica was deleted: the partition is on other brokers now.
+    /// The replica was deleted because the partition was reassigned to other brokers.
     Removed,
-    /// A client asked for the deletion of all records before an offset.
+    /// A client requested the deletion of all records before an offset.
     DeletionAsked {
         /// The offset.
         before: u64,
     },
-    /// The log starts later than it did.
+    /// The log start offset advanced.
     Deleted {
-        /// First offset that may be read.
+        /// The new log start offset.
         start: u64,
     },
-    /// The log is on disk up to an offset.
+    /// The log is synced up to an offset.
     Synced {
         /// The offset.
         to: u64,
     },
-    /// The high watermark was raised.
+    /// The high watermark advanced.
     Committed {
-        /// Its new value.
+        /// The new high watermark.
         to: u64,
-        /// The epoch, if the broker leads.
+        /// The leader epoch, if this broker is the leader.
         leads: Option<u32>,
-        /// Whether the topic's durability requires that this is on disk.
+        /// Whether the topic's durability setting requires committed records to be synced.
         synced: bool,
     },
-    /// The broker begins to lead.
+    /// The broker became the leader.
     Leads {
-        /// Its epoch.
+        /// The leader epoch.
         epoch: u32,
     },
-    /// A producer with acks=all was told that its batch is committed.
+    /// A batch was acknowledged to a producer with acks=all.
     Acknowledged {
         /// The batch.
         batch: BatchId,
         /// `min.insync.replicas`.
         copies: usize,
-        /// Whether the topic's durability requires that the copies are on disk.
+        /// Whether the topic's durability setting requires the replicas to have synced the batch.
         synced: bool,
     },
     /// A consumer read committed batches.
     Read(Vec<BatchId>),
-    /// A consumer read up to the last stable offset, or a part of that.
+    /// A `read_committed` consumer read batches below the last stable offset.
     ReadStable {
-        /// Which consumer.
+        /// The consumer.
         reader: usize,
         /// The last stable offset.
         stable: u64,
         /// The high watermark.
         high_watermark: u64,
-        /// Batches that it did not have before.
+        /// The batches that the consumer had not read before.
         batches: Vec<InTransaction>,
     },
-    /// A coordinator has answered that a producer continues in this epoch: no transaction of an older one is open.
+    /// A coordinator confirmed a producer's current epoch, so no transaction of an older epoch is open.
     Fenced {
         /// The producer.
         producer: u64,
         /// Its epoch.
         epoch: u16,
     },
-    /// A member of a group was told that an offset is committed.
+    /// An offset commit was acknowledged to a group member.
     OffsetCommitted {
-        /// Number of the partition.
+        /// The partition index.
         of: u32,
         /// The offset.
         offset: u64,
         /// The member's client.
         client: usize,
-        /// Epoch of the member.
+        /// The member epoch.
         epoch: u32,
-        /// Epoch in which the coordinator leads.
+        /// The coordinator's leader epoch.
         leader_epoch: u32,
     },
-    /// A member of a group was told the committed offset of the group.
+    /// A group member fetched the group's committed offset.
     OffsetFetched {
-        /// Number of the partition.
+        /// The partition index.
         of: u32,
-        /// The offset, 0 if there is none.
+        /// The offset, or 0 if there is none.
         offset: u64,
-        /// Epoch in which the coordinator leads.
+        /// The coordinator's leader epoch.
         leader_epoch: u32,
     },
 }
 
-/// Something that happened.
+/// An event that the invariants observe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A process started on what its disk holds.
+    /// A process started from the contents of its disk.
     Started {
         /// The disk.
         disk: DiskId,
-        /// Where its metadata log starts.
+        /// The start offset of its metadata log.
         start: u64,
-        /// Its batches.
+        /// The batches in its metadata log.
         log: Vec<BatchId>,
-        /// End of its newest snapshot.
+        /// The end offset of its latest snapshot.
         snapshot: Option<u64>,
     },
     /// A process saw an epoch.
@@ -310,29 +311,29 @@ pub enum Event {
         /// The epoch.
         epoch: u32,
     },
-    /// An epoch is on disk.
+    /// An epoch was persisted.
     EpochStored {
         /// The disk.
         disk: DiskId,
         /// The epoch.
         epoch: u32,
     },
-    /// A process serves as leader.
+    /// A process became the active leader.
     BecameLeader {
         /// Its disk.
         disk: DiskId,
         /// Its epoch.
         epoch: u32,
-        /// Where its metadata log ends.
+        /// The end offset of its metadata log.
         end: u64,
     },
-    /// Entries are on disk in the write-ahead log; they replace all earlier ones from their offset on.
+    /// Entries were persisted in the write-ahead log; they replace any earlier entries from their offset on.
     Stored {
         /// The disk.
         disk: DiskId,
         /// Their batches.
         batches: Vec<BatchId>,
-        /// Whether all entries that were stored before are void, as when a snapshot is installed.
+        /// Whether all previously stored entries are discarded, as when a snapshot is installed.
         anew: bool,
     },
     /// A process appended a committed batch to its metadata log.
@@ -341,76 +342,76 @@ pub enum Event {
         disk: DiskId,
         /// The batch.
         batch: BatchId,
-        /// Digest of the state machine after it.
+        /// The state machine's digest after applying the batch.
         state: u64,
-        /// If the process led then: the voters before and after their last change.
+        /// If the process was the leader: the voter sets before and after the last voter change.
         voters: Option<[Vec<DiskId>; 2]>,
     },
-    /// A proposal was answered with success.
+    /// A proposal was acknowledged.
     Acknowledged {
         /// Its batch.
         batch: BatchId,
     },
-    /// A snapshot is on disk.
+    /// A snapshot was persisted.
     SnapshotTaken {
         /// The disk.
         disk: DiskId,
-        /// End of the snapshot.
+        /// The snapshot's end offset.
         end: u64,
     },
     /// A process installed a leader's snapshot.
     Installed {
         /// Its disk.
         disk: DiskId,
-        /// End of the snapshot.
+        /// The snapshot's end offset.
         end: u64,
-        /// Digest of the state machine in it.
+        /// The state machine's digest after installing the snapshot.
         state: u64,
     },
-    /// A process has read its state from its disk.
+    /// A process rebuilt its state from its disk.
     Replayed {
         /// Its disk.
         disk: DiskId,
-        /// Where its metadata log ends.
+        /// The end offset of its metadata log.
         end: u64,
-        /// Digest of its state machine.
+        /// The state machine's digest.
         state: u64,
     },
-    /// A state machine reports something.
+    /// A state machine reported an event.
     Said {
         /// The disk of its process.
         disk: DiskId,
-        /// The report.
+        /// The event.
         said: Said,
     },
-    /// A broker did something with its replica of a partition.
+    /// An event of a broker's partition replica.
     Replica {
         /// The broker.
         node: u32,
         /// The partition.
         partition: Partition,
-        /// What it did.
+        /// The event.
         broker_event: BrokerEvent,
     },
-    /// A client is about to ask for a commit.
+    /// A client is about to request a transaction commit.
     CommitAsked {
-        /// The transaction, as it counts them.
+        /// The transaction's id, as assigned by the client.
         attempt: u64,
     },
-    /// The metadata name a new process of a broker.
+    /// A new incarnation of a broker is registered in the committed metadata.
     Registered {
         /// The broker.
         node: u32,
-        /// Whether the process before it had stopped in order.
+        /// Whether the previous incarnation shut down cleanly.
         clean: bool,
     },
-    /// A partition is new or changed in the committed metadata.
+    /// A partition was created or changed in the committed metadata.
     Metadata {
         /// The partition.
         partition: Partition,
-        /// Its state now.
+        /// Its new state.
         state: Arc<PartitionState>,
-        /// Which of its in-sync replicas are on brokers that are fenced or shutting down.
+        /// The ISR members whose brokers are fenced or shutting down.
         away: Vec<NodeId>,
     },
     /// An event of a share-partition.
@@ -424,11 +425,11 @@ pub enum Event {
     },
     /// An event of the streams group.
     Streams(StreamsEvent),
-    /// The start of a metadata log was deleted.
+    /// A prefix of a metadata log was deleted.
     LogCut {
         /// The disk.
         disk: DiskId,
-        /// Where the log starts now.
+        /// The new log start offset.
         start: u64,
     },
 }

@@ -13,7 +13,7 @@ pub enum ShareEvent {
     Initialized(StateEpoch),
     /// The group coordinator assigned the partition to a member.
     Assigned,
-    /// The share-partition leader, which loaded the state in this epoch, did something.
+    /// An event of the share-partition leader that loaded the state in this epoch.
     Leader(LeaderEpoch, LeaderEvent),
     /// The dead-letter topic committed these records.
     DeadLettered(Range<Offset>),
@@ -21,7 +21,7 @@ pub enum ShareEvent {
     RunEnded(Offset),
 }
 
-/// What a share-partition leader did.
+/// An event of a share-partition leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderEvent {
     /// It loaded this share-partition start offset, or advanced to it.
@@ -64,14 +64,14 @@ pub enum StreamsEvent {
     HeartbeatSent {
         /// The member and its tasks, whether or not the heartbeat lists them.
         owner: TaskOwner,
-        /// Number of the request.
+        /// The request id.
         request: u64,
     },
     /// A coordinator responded to a heartbeat with an assignment.
     Assigned {
         /// The member.
         member: MemberId,
-        /// Number of the request.
+        /// The request id.
         request: u64,
         /// All tasks of the member.
         tasks: Tasks,
@@ -91,12 +91,12 @@ pub enum StreamsEvent {
     },
 }
 
-/// A member of the streams group with the tasks that it runs.
+/// A member of the streams group, with the tasks that it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskOwner {
     /// The member.
     pub member: MemberId,
-    /// The application instance that it is a thread of.
+    /// The application instance that the thread belongs to.
     pub process: usize,
     /// Its tasks.
     pub tasks: Tasks,

@@ -1,5 +1,5 @@
-//! Properties that must hold in every run. Each has a file of its own with its statement, source and boundary cases,
-//! and a test that it finds violations.
+//! Properties that must hold in every run. Each has its own file with its statement, source and edge cases, and a test
+//! that it detects violations.
 
 mod acknowledged_is_kept;
 mod acknowledged_is_replicated;
@@ -84,19 +84,19 @@ pub use zombies_commit_nothing::ZombiesCommitNothing;
 use crate::cluster::{GroupSettings, Terms};
 use crate::event::Event;
 
-/// A property of histories.
+/// A property of event histories.
 pub trait Invariant {
-    /// Its name.
+    /// The invariant's name.
     fn name(&self) -> &'static str;
 
-    /// Takes one more event into account.
+    /// Processes the next event.
     ///
     /// # Errors
-    /// What is violated, and how.
+    /// Returns a description of the violation.
     fn observe(&mut self, event: &Event) -> Result<(), String>;
 }
 
-/// Every invariant, at the start of a history.
+/// The invariants that apply to every run, in their initial state.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(MonotonicEpoch::default()),
@@ -113,7 +113,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// The invariants that must hold besides if there are brokers.
+/// The additional invariants for runs with brokers.
 pub fn of_brokers(terms: Terms) -> Vec<Box<dyn Invariant>> {
     let mut invariants: Vec<Box<dyn Invariant>> = vec![
         Box::new(OneLeaderAnEpoch::default()),
@@ -163,7 +163,7 @@ pub(crate) mod testing {
     use super::Invariant;
     use crate::event::{BatchId, BrokerEvent, DiskId, Event, Partition};
 
-    /// Feeds a history; returns the first violation, if there is one.
+    /// Feeds events to an invariant; returns the first violation, if any.
     pub(crate) fn feed(mut invariant: impl Invariant, events: &[Event]) -> Option<String> {
         events.iter().find_map(|event| invariant.observe(event).err())
     }
@@ -188,7 +188,7 @@ pub(crate) mod testing {
         Event::Replica { node, partition: partition(), broker_event }
     }
 
-    /// The partition is led by a node in an epoch, with these in sync.
+    /// A metadata event with this leader, epoch and ISR.
     pub(crate) fn metadata(leader: u32, epoch: u32, isr: &[u32]) -> Event {
         let isr: Vec<NodeId> = isr.iter().copied().map(NodeId).collect();
         let state = PartitionState {

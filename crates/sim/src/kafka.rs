@@ -1,8 +1,9 @@
-//! Lets Kafka run on the directory of a sole voter, between two runs of our node.
+//! Simulates Kafka running on a sole voter's directory between two runs of the Ottla node.
 //!
-//! It knows Kafka's files only: the metadata log, its snapshots and `quorum-state`. It wins an election in an epoch
-//! above all that these name, appends batches, perhaps takes a snapshot and deletes what that covers, and stops. Our
-//! own files stay behind, out of date. Our node starts with them, and may crash anywhere while it adopts the directory.
+//! Kafka uses only its own files: the metadata log, its snapshots and `quorum-state`. It wins an election in an epoch
+//! higher than any in those files, appends batches, may take a snapshot and delete the log prefix that it covers, and
+//! stops. Ottla's files remain, now stale. The Ottla node then starts with them, and may crash at any point while it
+//! adopts the directory.
 
 use bytes::{Bytes, BytesMut};
 use ottla_codec::encode_to_bytes;
@@ -27,15 +28,15 @@ struct Turn<'a> {
 }
 
 impl World {
-    /// Stops a node cleanly, lets Kafka run on its directory, and starts the node again; half of the time the node
-    /// crashes soon after.
+    /// Shuts a node down cleanly, runs Kafka on its directory and restarts the node. Half of the time the node crashes
+    /// soon afterwards.
     pub(crate) fn kafka_takes_a_turn(&mut self, at: usize) -> Result<(), Violation> {
         if self.nodes[at].running.is_none() {
-            // After a crash our own files may hold entries that are not in Kafka's.
+            // After a crash, Ottla's files may hold entries that are not in Kafka's.
             return Ok(());
         }
         self.stop_cleanly(at)?;
-        self.say(at, "gives its directory to Kafka");
+        self.say(at, "hands its directory over to Kafka");
         let (now, seed) = (self.now(), self.random.bits());
         let mut machine = self.machine(at, seed);
         let node = &mut self.nodes[at];
@@ -46,7 +47,7 @@ impl World {
         let down = self.random.below(500_000);
         self.later(down * 1_000, Action::Restart { node: at });
         if self.random.once_in(2) {
-            // During the first few writes of the node.
+            // Crash during the node's first few writes.
             let after = down + 1 + self.random.below(30_000);
             self.later(after * 1_000, Action::Crash { node: at });
         }
@@ -64,12 +65,12 @@ fn take_turn(
     let found = disk.found();
     let control = found.control.clone();
     let state = found.quorum_state.as_ref().map(|text| QuorumState::parse(text));
-    let named = state.map(|state| state.expect("it was written whole").epoch);
+    let named = state.map(|state| state.expect("quorum-state is written atomically").epoch);
     let newest = named.max(found.log.last_epoch).unwrap_or_default();
-    let more = u32::try_from(random.below(3)).expect("a few");
+    let more = u32::try_from(random.below(3)).expect("the epoch increment is small");
     let epoch = LeaderEpoch(newest.0 + 1 + more);
     let loaded = disk.load(machine);
-    assert!(loaded, "a clean stop leaves a whole log");
+    assert!(loaded, "a clean shutdown leaves a complete log");
     let snapshot = found.snapshot.map(|id| id.end.0);
     let (start, log) = (disk.log_start.0, disk.batches());
     let mut events = vec![Event::Started { disk: disk.id, start, log, snapshot }];
@@ -79,7 +80,7 @@ fn take_turn(
     let end = disk.log_end();
     events.push(Event::BecameLeader { disk: disk.id, epoch: epoch.0, end: end.0 });
     if random.once_in(4) || (control.kraft_version == KRaftVersion::Dynamic && !control.in_log) {
-        // It stops before its first batch.
+        // Kafka stops before it appends its first batch.
         return events;
     }
     let mut turn = Turn { node, epoch, disk, machine, events };
@@ -128,7 +129,7 @@ impl Turn<'_> {
 
     fn append(&mut self, bytes: Bytes) {
         let mut bytes = BytesMut::from(bytes);
-        // Partition leader epoch; the checksum does not cover it.
+        // Set the partition leader epoch, which the checksum does not cover.
         bytes[12..16].copy_from_slice(&self.epoch.0.to_be_bytes());
         let committed = committed(&bytes.freeze());
         self.disk.append(&committed);
@@ -153,7 +154,7 @@ impl Turn<'_> {
         let mut builder = SnapshotBuilder::new(id, now.wall, Timestamp(0), &control);
         let records = self.machine.snapshot();
         if !records.is_empty() {
-            builder.push(records.iter().map(Vec::as_slice)).expect("small records");
+            builder.push(records.iter().map(Vec::as_slice)).expect("the records fit in a batch");
         }
         self.disk.snapshots.insert(id, builder.finish());
         self.events.push(Event::SnapshotTaken { disk: self.disk.id, end: id.end.0 });

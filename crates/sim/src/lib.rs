@@ -1,12 +1,12 @@
 //! Deterministic simulation of the metadata quorum and its controller.
 //!
-//! A [`World`] is a cluster in one thread: real [`ottla_quorum::Quorum`]s on a simulated network and simulated disks,
-//! with one clock and one seed. [`run_seed`] causes faults and checks [`invariants`] after every step; the same seed
-//! gives the same run, line by line. The state machine above the quorum is a [`Machine`]: [`Chain`], or the controller
-//! itself ([`Controlled`]).
+//! A [`World`] is a single-threaded cluster: real [`ottla_quorum::Quorum`]s on a simulated network and simulated disks,
+//! with one clock and one seed. [`run_seed`] injects faults and checks the [`invariants`] after every step; the same
+//! seed produces the same run, line by line. The state machine on top of the quorum is a [`Machine`]: either [`Chain`]
+//! or the real controller ([`Controlled`]).
 #![allow(
     clippy::indexing_slicing,
-    reason = "nodes are numbered by the simulation; nothing here comes from outside"
+    reason = "the simulation assigns all node indexes; there is no external input"
 )]
 
 mod chaos;

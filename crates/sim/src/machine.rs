@@ -1,7 +1,7 @@
-//! The state machine above the quorum: the interface by which the controller takes part in the simulation.
+//! The state machine on top of the quorum: the interface through which the controller joins the simulation.
 //!
-//! The quorum's own simulation uses [`Chain`]: its state is a digest of all batches that it applied, so two replicas
-//! that applied different batches differ for ever.
+//! Quorum-only runs use [`Chain`], whose state is a digest of all applied batches, so two replicas that applied
+//! different batches never converge.
 
 use bytes::Bytes;
 use ottla_metadata::ClusterImage;
@@ -13,61 +13,61 @@ use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 use crate::event::{BatchId, Said};
 
-/// The state machine above the quorum on a simulated node.
+/// The state machine on top of the quorum on a simulated node.
 pub trait Machine {
-    /// A batch to propose at `next`, or nothing for now. Called on a serving leader only.
+    /// Returns a batch to propose at offset `next`, if there is one. Called only on an active leader.
     fn propose(&mut self, now: Now, random: &mut Random, next: Offset) -> Option<Bytes>;
 
-    /// The last proposed batch was refused: all decisions that build on it are void.
+    /// Called when the last proposed batch was rejected, which invalidates all decisions that build on it.
     fn refused(&mut self) {}
 
-    /// Takes a committed batch, control batches included.
+    /// Applies a committed batch, which may be a control batch.
     fn apply(&mut self, committed: &Committed);
 
-    /// Leadership began (`Some`) or ended. Uncommitted decisions end with it.
+    /// Called when leadership begins (`Some`) or ends (`None`). Uncommitted decisions are discarded.
     fn leads(&mut self, epoch: Option<LeaderEpoch>);
 
-    /// Requests and answers of clients since the last call, and changes of the state.
+    /// Returns the client requests, responses and state changes since the last call.
     fn said(&mut self) -> Vec<Said> {
         Vec::new()
     }
 
-    /// Takes a broker's request; its answer comes out of [`Machine::answers`].
+    /// Handles a broker's request; [`Machine::answers`] later returns the response.
     fn ask(&mut self, _now: Now, _request: Request) -> Option<Token> {
         None
     }
 
-    /// Answers to brokers since the last call.
+    /// Returns the responses to brokers since the last call.
     fn answers(&mut self) -> Vec<(Token, Response)> {
         Vec::new()
     }
 
-    /// The committed metadata, if that is its state.
+    /// The committed metadata image, if this state machine has one.
     fn image(&self) -> Option<&ClusterImage> {
         None
     }
 
-    /// Records of a snapshot of the state.
+    /// The records of a snapshot of the state.
     fn snapshot(&self) -> Vec<Vec<u8>>;
 
-    /// Replaces the state by that of a snapshot.
+    /// Replaces the state with a snapshot's.
     fn install(&mut self, id: SnapshotId, snapshot: &Snapshot);
 
-    /// Equal states have equal digests.
+    /// A digest of the state; equal states have equal digests.
     fn digest(&self) -> u64;
 }
 
-/// Creates the state machine of a node, without any state, with a seed for its random choices.
+/// Creates an empty state machine for a node, with a seed for its random choices.
 pub type MakeMachine = fn(NodeId, u64) -> Box<dyn Machine>;
 
-/// A digest of every committed batch in order.
+/// A state machine that hashes every committed batch in order.
 #[derive(Clone, Debug, Default)]
 pub struct Chain {
     digest: u64,
 }
 
 impl Chain {
-    /// For [`MakeMachine`].
+    /// A [`MakeMachine`] for this state machine.
     pub fn make(_node: NodeId, _seed: u64) -> Box<dyn Machine> {
         Box::new(Self::default())
     }

@@ -1,6 +1,6 @@
-//! The command `sim`: runs seeds and prints violations, or the log of one run; or simulates a cluster for hours, seed
-//! after seed.
-#![allow(clippy::print_stdout, reason = "printing is what the command is for")]
+//! The `sim` command. It runs seeds and prints violations or the log of a run, or simulates a cluster for a number of
+//! hours, one seed after another.
+#![allow(clippy::print_stdout, reason = "the command prints its results")]
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write as _};
@@ -26,34 +26,34 @@ struct Arguments {
     /// Number of seeds.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Stop at this step, and print the log up to there.
+    /// Stop at this step and print the log up to that point.
     #[arg(long)]
     until: Option<u64>,
-    /// Simulated milliseconds in which things go wrong: a minute, or ten with brokers.
+    /// Length of the fault phase in simulated milliseconds. The default is one minute, or ten minutes with brokers.
     #[arg(long)]
     chaos_ms: Option<u64>,
-    /// Simulate a cluster with brokers for so many hours, with as many seeds as that takes.
+    /// Simulate a cluster with brokers for this many hours, using as many seeds as needed.
     #[arg(long, conflicts_with_all = ["seeds", "until", "controller", "adoption"])]
     hours: Option<u64>,
-    /// Put the real controller on top, on one voter or on three.
+    /// Run the real controller on top of the quorum, with one or three voters.
     #[arg(long)]
     controller: bool,
-    /// A sole voter whose directory Kafka takes over at times.
+    /// Simulate a sole voter whose directory Kafka occasionally takes over.
     #[arg(long, conflicts_with = "controller")]
     adoption: bool,
-    /// Three nodes that are controllers and brokers, with producers and consumers.
+    /// Simulate three nodes that are both controllers and brokers, with producers and consumers.
     #[arg(long, conflicts_with_all = ["controller", "adoption"])]
     cluster: bool,
-    /// The same, with clients that use transactions.
+    /// Like --cluster, with transactional clients.
     #[arg(long, conflicts_with_all = ["controller", "adoption", "cluster"])]
     transactions: bool,
-    /// A cluster with share groups and a streams group.
+    /// Like --cluster, with share groups and a streams group.
     #[arg(long, conflicts_with_all = ["controller", "adoption", "cluster", "transactions"])]
     groups: bool,
     /// Print the log of every run.
     #[arg(long)]
     log: bool,
-    /// Print messages too.
+    /// Include network messages and replica events in the log.
     #[arg(long)]
     messages: bool,
 }
@@ -61,7 +61,7 @@ struct Arguments {
 /// Runs the command.
 ///
 /// # Errors
-/// Bad arguments, or a seed that violates an invariant.
+/// Fails if a seed violates an invariant or panics. Invalid arguments exit the process.
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     let arguments = match Arguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
@@ -92,7 +92,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { bail!("failed seeds: {failed:?}") }
 }
 
-/// What was simulated so far.
+/// The totals of the seeds run so far.
 #[derive(Default)]
 struct Done {
     time: Duration,
@@ -102,7 +102,7 @@ struct Done {
 }
 
 impl Done {
-    /// Shows the progress, if there is a terminal.
+    /// Prints the progress if stderr is a terminal.
     fn show(&self, wanted: Duration) {
         let mut terminal = std::io::stderr();
         if terminal.is_terminal() {
@@ -114,7 +114,7 @@ impl Done {
     }
 }
 
-/// Simulated milliseconds with faults, if the arguments do not say.
+/// The default length of the fault phase, in simulated milliseconds.
 fn chaos_ms(plan: &Plan) -> u64 {
     if plan.brokers.is_some() { 600_000 } else { 60_000 }
 }
@@ -145,7 +145,7 @@ fn run_one(arguments: &Arguments, seed: u64, done: &mut Done) {
             let step = world.steps();
             let again =
                 format!("cargo xtask sim -- --seed {seed} --until {step}{}", plan.arguments);
-            Some(format!("a panic at step {step}; again: {again}"))
+            Some(format!("panicked at step {step}; to reproduce: {again}"))
         }
     };
     if shows || problem.is_some() {

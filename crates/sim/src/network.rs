@@ -1,4 +1,4 @@
-//! A simulated network: delay, loss, duplication, and links that are cut in one direction or both.
+//! A simulated network with delay, loss, duplication, and one-way or two-way link failures.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use ottla_testkit::Random;
 /// How unreliable the network is.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// Lost messages of a thousand.
+    /// Lost messages per thousand.
     pub loss: u64,
-    /// Duplicated messages of a thousand.
+    /// Duplicated messages per thousand.
     pub duplication: u64,
-    /// Usual upper bound of the delay, in microseconds.
+    /// The usual upper bound of the delay, in microseconds.
     pub delay_us: u64,
-    /// One message of this many takes a hundred times as long.
+    /// One message in this many is delayed up to a hundred times longer.
     pub stray_one_in: u64,
 }
 
 impl Weather {
-    /// Nothing goes wrong.
+    /// A network without loss, duplication or long delays.
     pub const CALM: Self =
         Self { loss: 0, duplication: 0, delay_us: 1_000, stray_one_in: u64::MAX };
 }
@@ -31,17 +31,17 @@ pub struct Network {
 }
 
 impl Network {
-    /// All links up.
+    /// Creates a network with all links up.
     pub fn new(weather: Weather) -> Self {
         Self { weather, cut: BTreeSet::new() }
     }
 
-    /// Changes the weather.
+    /// Changes the network conditions.
     pub fn set_weather(&mut self, weather: Weather) {
         self.weather = weather;
     }
 
-    /// Cuts the link from one node to another; the way back stays.
+    /// Cuts the link from one node to another; the reverse direction is unaffected.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.cut.insert((from, to));
     }
@@ -54,17 +54,17 @@ impl Network {
         }
     }
 
-    /// Mends all links.
+    /// Restores all links.
     pub fn mend(&mut self) {
         self.cut.clear();
     }
 
-    /// Whether a message would pass.
+    /// Whether the link from `from` to `to` is up.
     pub fn reaches(&self, from: usize, to: usize) -> bool {
         !self.cut.contains(&(from, to))
     }
 
-    /// Delays in nanoseconds after which copies of a message arrive: none, one or two.
+    /// The delay in nanoseconds of each delivered copy of a message; there are zero, one or two copies.
     pub fn deliveries(&self, random: &mut Random, from: usize, to: usize) -> Vec<u64> {
         if !self.reaches(from, to) || random.below(1000) < self.weather.loss {
             return Vec::new();

@@ -1,6 +1,6 @@
-//! One simulated node: a quorum, a state machine, a disk, and the shell between them.
+//! A simulated node: a quorum, a state machine, a disk, and the driver that connects them.
 //!
-//! The shell is a minimal user of `ottla_quorum`. Operations that take time (writes, messages, fetching snapshots)
+//! The driver is a minimal user of `ottla_quorum`. Operations that take time (writes, messages, snapshot fetches)
 //! become a [`Request`] that the world completes later.
 
 use std::collections::VecDeque;
@@ -18,10 +18,10 @@ use crate::disk::SimDisk;
 use crate::event::{BatchId, DiskId, Event};
 use crate::machine::{Machine, MakeMachine};
 
-/// An operation of a node that takes time.
+/// A node operation that takes time.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
-    /// Finish the writes.
+    /// Complete the pending writes.
     Write,
     /// Deliver a message.
     Send { to: ReplicaKey, message: Bytes },
@@ -47,13 +47,13 @@ impl Effects {
     }
 }
 
-/// A process.
+/// A running node process.
 pub(crate) struct Running {
     pub(crate) quorum: Quorum,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) writing: Option<Persist>,
     blocked: VecDeque<Output>,
-    /// The epoch in which it serves as the leader.
+    /// The epoch in which this process is the active leader.
     pub(crate) serves: Option<LeaderEpoch>,
     proposed: VecDeque<BatchId>,
     voters: [VoterSet; 2],
@@ -61,7 +61,7 @@ pub(crate) struct Running {
 
 pub(crate) struct SimNode {
     pub(crate) node: NodeId,
-    /// Counts the starts, so that answers to an earlier process are dropped.
+    /// Incremented at each start and crash, so that completions for an earlier process are dropped.
     pub(crate) incarnation: u64,
     pub(crate) disk: SimDisk,
     pub(crate) running: Option<Running>,
@@ -82,7 +82,7 @@ impl SimNode {
     ) -> Result<Effects, OpenError> {
         self.incarnation += 1;
         let mut config = QuorumConfig::new("sim", self.key(), self.static_voters.clone(), seed);
-        // Small, so that trimming and snapshots happen all the time.
+        // Small, so that trimming and snapshots happen frequently.
         config.trim_from = 4 << 10;
         config.keep_for_peers = 16 << 10;
         config.election_backoff_max = Duration::from_millis(1000);
@@ -111,13 +111,13 @@ impl SimNode {
             let (disk, end) = (self.disk.id, self.disk.log_end().0);
             effects.events.push(Event::Replayed { disk, end, state: running.machine.digest() });
         }
-        // A write that the crash interrupted may have reached the disk all the same.
+        // A write that the crash interrupted may still have reached the disk.
         let survived = self.disk.wal.clone().map(FileWrite::NewWal);
         effects.events.extend(survived.and_then(|wal| stored(&self.disk, &wal)));
         Ok(effects)
     }
 
-    /// Stops the process without warning.
+    /// Kills the process.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         if let Some(running) = self.running.take() {
             self.disk.crash(random, running.writing.as_ref());
@@ -128,11 +128,11 @@ impl SimNode {
     pub(crate) fn input(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let Some(running) = &mut self.running else { return };
         if let Err(error) = running.quorum.handle(now, input) {
-            effects.lines.push(format!("refuses: {error}"));
+            effects.lines.push(format!("rejects input: {error}"));
         }
     }
 
-    /// Lets the leader's state machine propose a batch; false if there is none, or it was refused.
+    /// Proposes the next batch of the leader's state machine; returns false if there is none or it was rejected.
     pub(crate) fn propose(&mut self, now: Now, random: &mut Random, effects: &mut Effects) -> bool {
         let Some(running) = &mut self.running else { return false };
         let (Some(next), Some(epoch)) = (running.quorum.next_offset(), running.serves) else {
@@ -150,13 +150,13 @@ impl SimNode {
             }
             Err(error) => {
                 running.machine.refused();
-                effects.lines.push(format!("cannot propose: {error}"));
+                effects.lines.push(format!("fails to propose: {error}"));
                 false
             }
         }
     }
 
-    /// Executes outputs of the quorum, except those that must wait for the current write.
+    /// Executes the quorum's outputs, except those that must wait for the write in progress.
     pub(crate) fn drain(&mut self, disks: &dyn Fn(ReplicaKey) -> DiskId, effects: &mut Effects) {
         loop {
             let Some(running) = &mut self.running else { return };
@@ -188,7 +188,7 @@ impl SimNode {
         let disk = self.disk.id;
         match output {
             Output::Persist(persist) => {
-                assert!(running.writing.is_none(), "one write at a time");
+                assert!(running.writing.is_none(), "only one write may be in progress");
                 running.writing = Some(persist);
                 effects.requests.push(Request::Write);
             }
@@ -203,7 +203,7 @@ impl SimNode {
                 running.serves = Some(epoch);
                 running.machine.leads(Some(epoch));
                 effects.said(disk, &mut *running.machine);
-                effects.lines.push(format!("serves epoch {epoch}"));
+                effects.lines.push(format!("becomes leader in epoch {epoch}"));
                 let end = self.disk.log_end().0;
                 effects.events.push(Event::BecameLeader { disk, epoch: epoch.0, end });
             }
@@ -212,22 +212,22 @@ impl SimNode {
                 running.proposed.clear();
                 running.machine.leads(None);
                 effects.said(disk, &mut *running.machine);
-                effects.lines.push(format!("no longer leads epoch {epoch}"));
+                effects.lines.push(format!("loses leadership of epoch {epoch}"));
             }
             Output::VotersChanged { voters, .. } => {
                 let names: Vec<_> = voters.keys().map(|key| key.node.to_string()).collect();
-                effects.lines.push(format!("voters are {}", names.join(" ")));
+                effects.lines.push(format!("has voters {}", names.join(" ")));
                 running.voters.swap(0, 1);
                 running.voters[1] = voters;
             }
             Output::VoterChangeAppended => {}
             Output::VoterChangeDone(result) => {
-                effects.lines.push(format!("change of voters: {result:?}"));
+                effects.lines.push(format!("completes a voter change: {result:?}"));
             }
             Output::SyncLog(end) => effects.requests.push(Request::SyncLog(end)),
             Output::SnapshotNeeded => effects.requests.push(Request::TakeSnapshot),
             Output::FetchSnapshot { from, id } => {
-                effects.lines.push(format!("wants snapshot {id}"));
+                effects.lines.push(format!("fetches snapshot {id}"));
                 effects.requests.push(Request::Fetch { from, id });
             }
             Output::InstallSnapshot(id) => self.install(id, effects),
@@ -259,21 +259,21 @@ impl SimNode {
     }
 
     fn install(&mut self, id: SnapshotId, effects: &mut Effects) {
-        let running = self.running.as_mut().expect("only running nodes install");
+        let running = self.running.as_mut().expect("only running nodes install snapshots");
         let snapshot = self.disk.snapshot(id);
         running.machine.install(id, &snapshot);
         let voters = running.quorum.voters().clone();
         running.voters = [voters.clone(), voters];
         self.disk.install(id);
-        effects.lines.push(format!("installs {id}"));
+        effects.lines.push(format!("installs snapshot {id}"));
         let (disk, state) = (self.disk.id, running.machine.digest());
         effects.events.push(Event::Installed { disk, end: id.end.0, state });
     }
 
-    /// Completes the current write.
+    /// Completes the write in progress.
     pub(crate) fn written(&mut self, now: Now, effects: &mut Effects) {
         let Some(running) = &mut self.running else { return };
-        let persist = running.writing.take().expect("something was being written");
+        let persist = running.writing.take().expect("a write is in progress");
         for write in &persist.writes {
             effects.events.extend(stored(&self.disk, write));
             self.disk.write(write);
@@ -281,14 +281,14 @@ impl SimNode {
         self.input(now, Input::Persisted(persist.number), effects);
     }
 
-    /// Writes a snapshot of the applied state; returns its name.
+    /// Writes a snapshot of the applied state.
     pub(crate) fn take_snapshot(&mut self, now: Now, effects: &mut Effects) {
         let Some(running) = &mut self.running else { return };
         let last = self.disk.log.last().map(BatchId::of);
         let end = last.map_or(self.disk.log_start, |batch| Offset(batch.end));
         let newest = self.disk.snapshots.last_key_value().map(|(id, _)| *id);
         if let Some(newest) = newest.filter(|newest| newest.end >= end) {
-            // It exists already.
+            // The snapshot already exists.
             self.input(now, Input::SnapshotWritten(newest), effects);
             return;
         }
@@ -298,7 +298,7 @@ impl SimNode {
         let mut builder = SnapshotBuilder::new(id, now.wall, Timestamp(0), &control);
         let records = running.machine.snapshot();
         if !records.is_empty() {
-            builder.push(records.iter().map(Vec::as_slice)).expect("small records");
+            builder.push(records.iter().map(Vec::as_slice)).expect("the records fit in a batch");
         }
         self.disk.snapshots.insert(id, builder.finish());
         effects.lines.push(format!("takes snapshot {id}"));
@@ -312,8 +312,8 @@ fn stored(old: &SimDisk, write: &FileWrite) -> Option<Event> {
     let mut anew = false;
     let contents = match write {
         FileWrite::State(bytes) => {
-            let state = StateFile::decode(bytes).expect("it was just encoded");
-            let epoch = u32::try_from(state.term).expect("terms are epochs");
+            let state = StateFile::decode(bytes).expect("the state file was just encoded");
+            let epoch = u32::try_from(state.term).expect("a term fits in a leader epoch");
             return Some(Event::EpochStored { disk, epoch });
         }
         FileWrite::QuorumState(_) => return None,
@@ -324,7 +324,7 @@ fn stored(old: &SimDisk, write: &FileWrite) -> Option<Event> {
         }
         FileWrite::Wal(bytes) => read_wal_append(bytes),
     };
-    let contents = contents.expect("it is whole up to a torn tail");
+    let contents = contents.expect("the WAL is valid except for a torn tail");
     let whole = |entry: &&LogEntry| !entry.batch.is_empty();
     let batches = contents.entries.iter().filter(whole).map(|entry| BatchId::of(&entry.batch));
     Some(Event::Stored { disk, batches: batches.collect(), anew })

@@ -1,4 +1,4 @@
-//! The log of a run: lines, and a digest of everything, so that two runs can be compared.
+//! The log of a run, with a digest of its entire content so that two runs can be compared.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -8,25 +8,25 @@ use ottla_quorum::PeerMessage;
 
 use crate::event::{BrokerEvent, Event};
 
-// Lines that are kept for a failure message.
+// The number of lines kept for a failure report.
 const KEPT: usize = 60;
 
-/// What to do with lines.
+/// How much of the log to keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// Keep the last few.
+    /// Keep only the last few lines.
     #[default]
     Last,
-    /// Keep all lines, without messages.
+    /// Keep all lines, but no network messages.
     Lines,
-    /// Keep all lines and messages.
+    /// Keep all lines and network messages.
     Messages,
 }
 
 /// The log of a run.
 #[derive(Debug, Default)]
 pub struct Trace {
-    /// What is kept.
+    /// How much of the log is kept.
     pub detail: Detail,
     lines: VecDeque<String>,
     digest: u64,
@@ -49,13 +49,13 @@ impl Trace {
             let (from, to, entries) = (from + 1, to + 1, parsed.entries.len());
             let mut line = format!("{step:6}   {from} -> {to} type {kind} term {term}");
             let _ = write!(line, " at {index}@{log_term} +{entries} commit {commit}");
-            line.push_str(if reject { " no" } else { "" });
+            line.push_str(if reject { " rejected" } else { "" });
             self.keep(line);
         }
     }
 
-    /// Logs an event for the invariants, if messages are logged too. Events of share and streams groups are always part
-    /// of the digest, because no line shows their assignments.
+    /// Logs an invariant event if messages are logged. Share and streams group events are always included in the
+    /// digest, because no log line shows their assignments.
     pub(crate) fn event(&mut self, step: u64, event: &Event) {
         let group_line = match event {
             Event::Share { key, event, .. } => Some(format!("{step:6}   {key} {event:?}")),
@@ -69,9 +69,12 @@ impl Trace {
         match event {
             Event::Replica { node, partition, broker_event } => {
                 let what = match broker_event {
-                    // Without the batches, of which there may be many.
+                    // Omit the batches, since there may be many.
                     BrokerEvent::Opened { start, batches, .. } => {
-                        format!("opened from {start} to {:?}", batches.last())
+                        format!(
+                            "opened with log start offset {start} and last batch {:?}",
+                            batches.last()
+                        )
                     }
                     broker_event => format!("{broker_event:?}"),
                 };

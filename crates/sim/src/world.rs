@@ -1,8 +1,7 @@
-//! The simulated cluster: nodes, network, disks, one clock, and one queue of what happens next.
+//! The simulated cluster: nodes, network, disks, one clock and one queue of scheduled actions.
 //!
-//! Everything random comes from one seed, and everything happens in one thread, so a seed gives
-//! the same run every time. A step is one entry of the queue, or one timer. After each step the
-//! invariants see what happened.
+//! All randomness comes from one seed and everything runs in one thread, so a seed always produces the same run. A step
+//! is one queue entry or one timer. After each step the invariants observe its events.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,45 +25,45 @@ use crate::network::{Network, Weather};
 use crate::node::{Effects, Request, SimNode};
 use crate::trace::Trace;
 
-/// How voters are kept.
+/// How the voter set is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Voters {
     /// A static list (kraft.version 0).
     Static,
-    /// In the log (kraft.version 1), with so many spare nodes that may join.
+    /// Stored in the log (kraft.version 1), with spare nodes that may join.
     Dynamic {
-        /// Nodes that do not vote at first.
+        /// The number of nodes that are not initial voters.
         spares: usize,
     },
 }
 
-/// What is simulated.
+/// The parameters of a simulation run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Voters at the start.
+    /// The number of initial voters.
     pub voters: usize,
-    /// How voters are kept.
+    /// How the voter set is configured.
     pub kind: Voters,
-    /// The network.
+    /// The network conditions during the fault phase.
     pub weather: Weather,
-    /// The state machine on each node.
+    /// Creates the state machine of each node.
     pub machine: MakeMachine,
-    /// Settings of the topics, if there are brokers.
+    /// The cluster settings, if the run has brokers.
     pub brokers: Option<Terms>,
-    /// Arguments of the command `sim` that choose this machine.
+    /// The `sim` arguments that select this plan.
     pub arguments: &'static str,
 }
 
-/// A violated invariant, or another reason to stop.
+/// A violated invariant, or another failure that ends a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The run.
+    /// The seed of the run.
     pub seed: u64,
     /// The step.
     pub step: u64,
-    /// What is wrong.
+    /// A description of the failure.
     pub what: String,
-    /// Arguments that repeat the run, besides the seed.
+    /// The arguments that reproduce the run, apart from the seed.
     pub arguments: &'static str,
 }
 
@@ -72,7 +71,7 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, step, what, arguments } = self;
         let again = format!("cargo xtask sim -- --seed {seed} --until {step}{arguments}");
-        write!(f, "{what} at step {step}; again: {again}")
+        write!(f, "{what} at step {step}; to reproduce: {again}")
     }
 }
 
@@ -104,21 +103,21 @@ pub struct World {
     pub(crate) network: Network,
     disks: BTreeMap<ReplicaKey, DiskId>,
     invariants: Vec<Box<dyn Invariant>>,
-    /// Log of the run.
+    /// The log of the run.
     pub trace: Trace,
     plan: Plan,
     pub(crate) chaos: Option<Chaos>,
-    /// Offset after the last acknowledged proposal.
+    /// The offset after the last acknowledged proposal.
     acknowledged: u64,
-    /// Batches that were acknowledged.
+    /// The number of acknowledged batches.
     acknowledgements: u64,
-    /// Writes of this node take very long.
+    /// The node whose disk writes are currently very slow.
     pub(crate) slow_disk: Option<usize>,
     pub(crate) cluster: Option<Cluster>,
 }
 
 impl World {
-    /// A cluster with formatted disks, nothing running yet.
+    /// Creates a cluster with formatted disks and no running nodes.
     pub fn new(seed: u64, plan: Plan) -> Self {
         let spares = match plan.kind {
             Voters::Static => 0,
@@ -166,9 +165,9 @@ impl World {
         world
     }
 
-    // A new directory id, and a number for the disk.
+    // Allocates a directory id and a disk id.
     fn new_disk(&mut self, node: NodeId) -> ReplicaKey {
-        let number = u32::try_from(self.disks.len()).expect("few disks") + 1;
+        let number = u32::try_from(self.disks.len()).expect("the number of disks is small") + 1;
         let directory = DirectoryId(Uuid::from_parts(u64::from(number) << 32, self.random.bits()));
         let key = ReplicaKey::new(node, directory);
         self.disks.insert(key, DiskId(number));
@@ -179,10 +178,10 @@ impl World {
         find_disk(&self.disks, key)
     }
 
-    /// Starts every node, and clients that propose.
+    /// Starts every node and the clients.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn start(&mut self) -> Result<(), Violation> {
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
@@ -193,27 +192,28 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Now {
-        let wall = i64::try_from(self.now_ns / 1_000_000).expect("a short run");
+        let wall = i64::try_from(self.now_ns / 1_000_000)
+            .expect("the simulated time fits in i64 milliseconds");
         let wall = WallTime::from_millis(1_600_000_000_000 + wall);
         Now { mono: MonoTime::from_nanos(self.now_ns), wall }
     }
 
-    /// Steps so far.
+    /// The number of steps so far.
     pub fn steps(&self) -> u64 {
         self.step
     }
 
-    /// Simulated time so far.
+    /// The simulated time so far.
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.now_ns)
     }
 
-    /// Batches that were acknowledged so far: to producers, if there are brokers.
+    /// The number of batches acknowledged so far. In runs with brokers, only acknowledgements to producers are counted.
     pub fn acknowledgements(&self) -> u64 {
         self.acknowledgements
     }
 
-    /// The node that serves as the leader, if any; the one with the newest epoch if there are two.
+    /// The active leader, if any; if there are several, the one with the highest epoch.
     pub fn leader(&self) -> Option<usize> {
         let serves = |node: &SimNode| node.running.as_ref().and_then(|running| running.serves);
         let leaders = (0..self.nodes.len()).filter_map(|n| Some((serves(self.nodes.get(n)?)?, n)));
@@ -225,10 +225,10 @@ impl World {
         self.queue.insert((self.now_ns + delay_ns, self.order), action);
     }
 
-    /// Runs for so many milliseconds of simulated time, or until a step.
+    /// Runs for `millis` milliseconds of simulated time, or until step `until`.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn run(&mut self, millis: u64, until: Option<u64>) -> Result<(), Violation> {
         let end = self.now_ns + millis * 1_000_000;
         while until.is_none_or(|until| self.step < until) {
@@ -241,7 +241,7 @@ impl World {
             match timer.filter(|(at, _)| action.is_none_or(|action| *at <= action)) {
                 Some((_, node)) => self.tick(node)?,
                 None => {
-                    let (_, action) = self.queue.pop_first().expect("it is there");
+                    let (_, action) = self.queue.pop_first().expect("the queue is not empty");
                     self.act(action)?;
                 }
             }
@@ -339,7 +339,7 @@ impl World {
         self.nodes[node].input(now, Input::SnapshotFetched { id, control }, effects);
     }
 
-    // Executes the outputs of a node, and schedules those that take time.
+    // Executes a node's outputs, and schedules those that take time.
     pub(crate) fn finish(&mut self, at: usize, mut effects: Effects) -> Result<(), Violation> {
         let disks = &self.disks;
         self.nodes[at].drain(&|key| find_disk(disks, key), &mut effects);
@@ -411,10 +411,10 @@ impl World {
         Ok(())
     }
 
-    /// Starts a node that is down.
+    /// Starts a node if it is down.
     ///
     /// # Errors
-    /// It refuses its directory, or an invariant is violated.
+    /// Fails if the node rejects its directory or an invariant is violated.
     pub fn start_node(&mut self, at: usize) -> Result<(), Violation> {
         if self.nodes[at].running.is_some() {
             return Ok(());
@@ -424,7 +424,8 @@ impl World {
         self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
         let patience = Duration::from_secs(if self.cluster.is_some() { 4 } else { 2 });
         let started = self.nodes[at].start(now, seed, make, patience);
-        let effects = started.map_err(|error| self.violation(format!("node {name}: {error}")))?;
+        let effects = started
+            .map_err(|error| self.violation(format!("node {name} failed to start: {error}")))?;
         self.start_broker(at)?;
         self.finish(at, effects)
     }
@@ -433,17 +434,17 @@ impl World {
         Violation { seed: self.seed, step: self.step, what, arguments: self.plan.arguments }
     }
 
-    /// Stops a node without warning.
+    /// Crashes a node.
     pub fn crash(&mut self, at: usize) {
         self.say(at, "crashes");
         self.nodes[at].crash(&mut self.random);
         self.crash_broker(at);
     }
 
-    /// Tells the others that the process of a node has ended, as their connections to it show.
+    /// Notifies the other nodes that a node's process has exited, as their closed connections to it would.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn tell_of_end(&mut self, at: usize) -> Result<(), Violation> {
         let (now, ended) = (self.now(), self.nodes[at].node);
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
@@ -455,7 +456,7 @@ impl World {
         Ok(())
     }
 
-    /// Stops a running node after its current write.
+    /// Shuts down a running node after its write in progress has completed.
     pub(crate) fn stop_cleanly(&mut self, at: usize) -> Result<(), Violation> {
         let now = self.now();
         while self.running(at).is_some_and(|running| running.writing.is_some()) {
@@ -469,12 +470,12 @@ impl World {
         Ok(())
     }
 
-    /// A state machine without any state, for a node.
+    /// Creates an empty state machine for a node.
     pub(crate) fn machine(&self, at: usize, seed: u64) -> Box<dyn Machine> {
         (self.plan.machine)(self.nodes[at].node, seed)
     }
 
-    /// Stops a node and replaces its disk by an empty, formatted one with another directory id.
+    /// Crashes a node and replaces its disk with an empty, formatted one that has a new directory id.
     pub fn wipe(&mut self, at: usize) {
         self.say(at, "loses its disk");
         self.nodes[at].crash(&mut self.random);
@@ -483,35 +484,38 @@ impl World {
         self.nodes[at].disk = SimDisk::format(self.disk_of(key), directory, None);
     }
 
-    /// Asks the leader to change voters; returns whether it has accepted that.
+    /// Requests a voter change from the leader; returns whether the leader accepted it.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn change_voters(&mut self, change: VoterChange) -> Result<bool, Violation> {
         let Some(leader) = self.leader() else { return Ok(false) };
         let now = self.now();
-        let line = format!("is asked to {change:?}");
+        let line = format!("receives voter change {change:?}");
         let asked = self.running(leader).map(|r| r.quorum.change_voters(now, change));
-        let result = asked.expect("leaders run");
+        let result = asked.expect("the leader is running");
         self.say(leader, &format!("{line}: {result:?}"));
         self.finish(leader, Effects::default())?;
         Ok(result.is_ok())
     }
 
-    /// Lets a node greet the leader, as a controller does that hears no leader.
+    /// Sends a node's handshake to the leader, as a controller does when it has no contact with a leader.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn greet(&mut self, at: usize) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let (now, own) = (self.now(), Voter::new(self.key(at), Vec::new()));
         let greeting = PeerGreeting::new("sim", &own).encode();
         let greeted = self.running(leader).map(|running| running.quorum.greeted(now, greeting));
-        assert!(greeted.is_some_and(|greeted| greeted.is_ok()), "a greeting is refused");
+        assert!(
+            greeted.is_some_and(|greeted| greeted.is_ok()),
+            "the leader rejected the handshake"
+        );
         self.finish(leader, Effects::default())
     }
 
-    /// Sends a voter the vote request of another node, for a term, with a log that is longer than any other.
+    /// Sends a voter a vote request from `candidate` for `term`, claiming a log longer than any other.
     pub fn ask_for_vote(&mut self, to: usize, candidate: usize, term: u64) {
         let key = self.key(candidate);
         let directory = key.directory.expect("every disk has an id");
@@ -532,10 +536,10 @@ impl World {
         self.later(0, Action::Deliver { to, message: request.encode() });
     }
 
-    /// Makes a node take a snapshot, and delete what it covers.
+    /// Makes a node take a snapshot and delete the log prefix that it covers.
     ///
     /// # Errors
-    /// A violated invariant.
+    /// Fails if an invariant is violated.
     pub fn snapshot(&mut self, at: usize) -> Result<(), Violation> {
         let mut effects = Effects::default();
         let now = self.now();
@@ -550,7 +554,7 @@ impl World {
         &mut self.network
     }
 
-    /// Voters as a node knows them; `None` while it is down.
+    /// The voter set as a node sees it; `None` while the node is down.
     pub fn voters_at(&self, at: usize) -> Option<VoterSet> {
         self.nodes[at].running.as_ref().map(|running| running.quorum.voters().clone())
     }
@@ -560,7 +564,7 @@ impl World {
         self.nodes[at].key()
     }
 
-    /// Number of nodes.
+    /// The number of nodes.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -570,12 +574,12 @@ impl World {
         self.nodes.is_empty()
     }
 
-    /// Where a node's metadata log ends.
+    /// The end offset of a node's metadata log.
     pub fn log_end(&self, at: usize) -> u64 {
         self.nodes[at].disk.log_end().0
     }
 
-    /// Offset after the last acknowledged proposal.
+    /// The offset after the last acknowledged proposal.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
@@ -587,7 +591,7 @@ impl World {
 
     fn clients(&mut self) -> Result<(), Violation> {
         if self.cluster.is_some() {
-            // Brokers send their requests with their own timers; these are the controller's.
+            // Brokers send requests on their own timers; this tick drives the controller's timers.
             self.later(250_000_000, Action::Clients);
             return (0..self.nodes.len()).try_for_each(|at| self.propose_all(at));
         }

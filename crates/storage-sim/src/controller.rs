@@ -1,4 +1,4 @@
-//! The real controller, without a quorum: whatever it decides is committed at once.
+//! The real controller without a quorum: its records are committed immediately.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,12 +39,12 @@ impl ActiveController {
         controller
     }
 
-    /// Lets a new controller take over, which knows the metadata and nothing else.
+    /// Fails over to a new controller, which has only the metadata and no in-memory state.
     pub(crate) fn fail_over(&mut self) {
         self.core.resign();
         self.epoch = LeaderEpoch(self.epoch.0 + 1);
         let mut image = (*self.image).clone();
-        // The first batch of an epoch takes an offset.
+        // The first batch of an epoch occupies one offset.
         let next_offset = image.end().next();
         image.advance(next_offset, self.epoch);
         self.image = image.clone().into();
@@ -88,7 +88,7 @@ impl ActiveController {
                     let records: Vec<_> = proposal.values.into_iter().map(decode).collect();
                     let image = Arc::make_mut(&mut self.image);
                     let applied = image.apply_batch(proposal.base_offset, proposal.epoch, &records);
-                    applied.expect("the controller's records fit the metadata");
+                    applied.expect("the controller's records apply to the metadata image");
                     self.core.committed(image.end());
                 }
                 Output::Respond { response, .. } => last = Some(response),

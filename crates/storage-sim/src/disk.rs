@@ -1,4 +1,4 @@
-//! A simulated disk whose calls take time, let other threads run, and can trigger a fault.
+//! A simulated disk whose calls take time, yield to other threads, and can trigger a fault.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use ottla_log::{Storage, StorageFile};
 
 use crate::scheduler::{Signal, pause, preempt, random};
 
-/// Lets a fault begin between two particular calls of a broker, which a random time would rarely hit.
+/// Triggers a fault between two specific disk calls of a broker, which a random delay would rarely hit.
 #[derive(Debug)]
 pub(crate) struct Tripwire {
-    /// Calls that change a disk until it trips; 0 if it is not armed.
+    /// Number of mutating disk calls until it trips; 0 if it is not armed.
     calls_left: AtomicU64,
     /// Whether only renames and removals count.
     names_only: AtomicBool,
@@ -30,7 +30,7 @@ impl Tripwire {
         }
     }
 
-    /// Waits until the broker is about to make a random one of its next calls, for `timeout` at most.
+    /// Blocks until the broker is about to make a randomly chosen upcoming call, or until `timeout` elapses.
     pub(crate) fn wait(&self, timeout: Duration) {
         let names_only = random(|random| random.once_in(2));
         self.names_only.store(names_only, Relaxed);
@@ -46,24 +46,24 @@ impl Tripwire {
             && self.calls_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) == Ok(1)
         {
             self.tripped.notify();
-            // Time passes only after the thread that waited has had its turn.
+            // Simulated time advances only after the waiting thread has run.
             pause(Duration::from_micros(1));
         }
     }
 }
 
-/// What all files of a disk share.
+/// State shared by all files of a disk.
 #[derive(Debug)]
 pub(crate) struct Device {
     pub(crate) tripwire: Arc<Tripwire>,
-    /// The usual duration of a sync is below this, in microseconds.
+    /// Upper bound on the typical duration of a sync, in microseconds.
     pub(crate) sync_micros: u64,
-    /// Size of the file system. The simulated capacity is less while another program takes space.
+    /// Size of the file system. The simulated capacity is lower while another program uses space.
     pub(crate) total_bytes: u64,
 }
 
 impl Device {
-    /// A sync covers what was written before some moment of the time that it takes.
+    /// Simulates a sync, which covers the data written before some instant during its duration.
     fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.tripwire.pass(false);
         let most = self.sync_micros * if random(|random| random.once_in(200)) { 50 } else { 1 };
@@ -95,7 +95,7 @@ impl Disk {
     }
 }
 
-/// Logs a call that changes the disk.
+/// Logs a call that modifies the disk.
 fn logged<T>(call: std::fmt::Arguments<'_>, path: &Path, result: io::Result<T>) -> io::Result<T> {
     tracing::debug!(
         error = result.as_ref().err().map(tracing::field::display),
@@ -131,7 +131,7 @@ impl Storage for Disk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // Checkpoints are replaced all the time, and would take most of the faults.
+        // Checkpoints are replaced constantly, and would otherwise attract most of the faults.
         self.device.tripwire.pass(from.extension().is_none_or(|suffix| suffix != "tmp"));
         logged(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
     }

@@ -1,6 +1,6 @@
-//! Checks what a broker takes for durable against a copy of its disk that has lost power.
+//! Checks what a broker considers durable against a copy of its disk that has lost power.
 //!
-//! A real power cut ends the process, so it can test few moments of a run. A copy can test all of them.
+//! A real power cut kills the process, so it can test only a few moments of a run. A copy can test all of them.
 
 use std::error::Error;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::host::{Volume, crash_mode};
 use crate::process::Broker;
 use crate::world::World;
 
-/// After a power cut at this moment, the log would end at or after the offset up to which it counts as durable.
+/// Checks that after a power cut right now, the log would still reach the offset up to which it is considered durable.
 pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partition<Disk>) {
     let Some(_request) = broker.process.begin_request() else { return };
     let (id, now) = (broker.id(), broker.replicas.node.clock.wall());
@@ -33,8 +33,8 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             state.host(id).volumes.iter().map(shared).collect()
         });
         disks.sort_by_key(|(path, _)| !log.dir().starts_with(path));
-        world.count("power cuts on copies of disks", 1);
-        // Its own disk comes first. A start completes a move that is left between its two renames.
+        world.count("power cuts on disk copies", 1);
+        // Try the log's own disk first. Startup completes a move that was interrupted between its two renames.
         let end = disks.iter().find_map(|(path, disk)| {
             recovered_end(disk.crash(crash_mode()), Path::new(path), log, now).transpose()
         });
@@ -44,7 +44,7 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             Err(error) => Some(format!("could not be opened: {error}")),
         }
     };
-    // The checkpoints forget a partition as soon as its deletion begins.
+    // A partition's checkpoint entries are removed as soon as its deletion begins.
     let is_served = || {
         broker
             .replicas
@@ -58,7 +58,7 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
     }
 }
 
-/// Where the partition's log or future log on a disk ends; none if there is neither.
+/// The end offset of the partition's log or future log on a disk, or `None` if there is neither.
 fn recovered_end(
     disk: SimStorage,
     path: &Path,
@@ -97,7 +97,8 @@ fn recovered_end(
     Ok(Some(recovered.end_offset()))
 }
 
-/// No segment in a directory with a clean shutdown mark has unsynced records: the next start checks none of them.
+/// Checks that no segment in a directory with a clean-shutdown marker has unsynced records, since the next startup will
+/// not check them.
 pub(crate) fn check_clean_marks(world: &World, id: NodeId) {
     let copy = |it: &Volume| {
         (
@@ -111,7 +112,7 @@ pub(crate) fn check_clean_marks(world: &World, id: NodeId) {
         match unsynced_segment(Path::new(&path), written, &synced) {
             Ok(None) => {}
             Ok(Some(segment)) => world.violate(format_args!(
-                "broker {id} has written a clean shutdown mark, but {segment} is not synced"
+                "broker {id} wrote a clean-shutdown marker, but {segment} is not synced"
             )),
             Err(error) => world.violate(format_args!("{path} of broker {id}: {error}")),
         }

@@ -1,4 +1,4 @@
-//! Injects the faults of a run. Each lasts for a while on a thread of its own, so that they overlap.
+//! Injects a run's faults. Each fault lasts for a while on its own thread, so that faults overlap.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::plan::FaultKind;
 use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
-/// Returns when all faults have ended.
+/// Injects faults until the fault stage is over, and returns once all of them have ended.
 pub(crate) fn keep_injecting(world: &Arc<World>) {
     let (kinds, mut running) = (&world.plan.faults, Vec::new());
     while !kinds.is_empty() && world.pause_in(Stage::Faults, millis_below(world.plan.fault_millis))
@@ -27,7 +27,7 @@ pub(crate) fn keep_injecting(world: &Arc<World>) {
                     .with(|state| state.host(id).device.tripwire.clone())
                     .wait(Duration::from_secs(2));
             }
-            tracing::warn!("{kind:?} of broker {id}");
+            tracing::warn!("injecting {kind:?} on broker {id}");
             world.count(&format!("fault {kind:?}"), 1);
             inject(world, kind, id);
         }));
@@ -59,7 +59,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
             host(&|host| set_capacity(host, at, |_| world.plan.disk_bytes));
         }
         FaultKind::NoDescriptors if random(|random| random.once_in(2)) => host(&|host| {
-            // The call may come at any time until the faults stop.
+            // The failing call may occur at any time until the faults stop.
             host.lacked_descriptors_until = Duration::MAX;
             any_disk(host)
                 .inject(Fault::any().out_of_descriptors().nth(1 + random(|it| it.index(20))));
@@ -79,7 +79,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
                 host.has_io_error = true;
                 any_disk(host).inject(fault.nth(1 + random(|random| random.index(10))));
             });
-            // An error that was dropped shows only if the machine goes down before a later sync.
+            // An ignored error becomes visible only if the machine goes down before a later sync.
             if random(|random| random.once_in(2)) && last(&[300, 1_000]) {
                 crash(world, id, true);
             }
@@ -104,7 +104,7 @@ fn any_disk(host: &Host) -> &SimStorage {
 }
 
 fn set_capacity(host: &mut Host, at: usize, capacity: impl Fn(usize) -> usize) {
-    let volume = host.volumes.get_mut(at).expect("every host has as many disks");
+    let volume = host.volumes.get_mut(at).expect("every host has the same number of disks");
     volume.capacity = capacity(volume.storage.used());
     host.apply_limits();
 }
@@ -116,8 +116,8 @@ fn limit_descriptors(host: &mut Host, most: Option<usize>) {
     host.apply_limits();
 }
 
-/// Kills a broker, and finds the directory of a random one of its replicas that `fits` by its replicas and its topic's
-/// `min.insync.replicas`.
+/// Kills a broker and returns the directory of a random replica on it. `fits` filters the candidates by replication
+/// factor and `min.insync.replicas`.
 fn stop_and_choose(
     world: &World,
     id: NodeId,
@@ -146,7 +146,7 @@ fn stop_and_choose(
     })
 }
 
-/// Shuts all brokers down cleanly, so that they stay eligible to lead, and returns before they start again.
+/// Shuts all brokers down cleanly, so that they stay eligible for leadership, and returns before they restart.
 fn shut_down_all(world: &World) {
     world.with(|state| {
         for host in &mut state.hosts {
@@ -157,7 +157,7 @@ fn shut_down_all(world: &World) {
     world.pause_in(Stage::Faults, Duration::from_secs(2));
 }
 
-/// Removes, empties or shortens one copy of a partition whose committed records all have another.
+/// Removes, empties or shortens one replica of a partition whose committed records all exist on another replica.
 fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     if random(|random| random.once_in(2)) {
         shut_down_all(world);
@@ -174,7 +174,7 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     let has_sizes = matches!(disk.read_small(&path.with_file_name("ottla-log-sizes")), Ok(Some(_)));
     let is_clean =
         matches!(disk.read_small(&path.with_file_name(".kafka_cleanshutdown")), Ok(Some(_)));
-    // The unclean election that a corrupt last leader needs could choose a third replica that lags.
+    // With three replicas, the unclean election needed after the last leader is corrupted could choose one that lags.
     let is_pair =
         world.with(|state| state.partition(partition)).is_some_and(|it| it.replicas.len() == 2);
     if has_sizes && is_clean && is_pair && random(|random| random.once_in(2)) {
@@ -206,7 +206,7 @@ fn offload_segments(world: &World, id: NodeId) -> Option<()> {
     files.iter().all(|file| !file.name.ends_with(".swap")).then_some(())?;
     let mut bases = files.iter().filter_map(|file| file.name.strip_suffix(".log"));
     let (first, second) = (bases.next()?, Offset(bases.next()?.parse().ok()?));
-    // The rest must be on disk, as that of a broker that has shut down is.
+    // The remaining files must be durable, as they are after a broker has shut down.
     files.iter().try_for_each(|file| disk.open(&file.path)?.sync()).ok()?;
     (second < world.with(|state| state.history.of(partition).committed_end())).then_some(())?;
     tracing::warn!(path = %path.display(), %second, "offloading");

@@ -1,5 +1,5 @@
-//! Replicates partitions from one leader, as `partitions::fetcher` does over the network. Both ends are the real
-//! partitions; fetch sessions and quotas are left out.
+//! Replicates partitions from one leader, as `partitions::fetcher` does over the network. Both sides are real
+//! partitions; fetch sessions and quotas are not simulated.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) fn follow(world: &World, broker: &Broker, leader: NodeId) {
     }
 }
 
-/// A fetch offset promises that all records before it are durable.
+/// A fetch offset implies that all earlier records are durable.
 fn wait_until_durable(broker: &Broker, followed: &[Followed]) {
     let partitions: Vec<_> = followed.iter().map(|(partition, _)| partition.clone()).collect();
     let mut durable = pin!(until_durable(&partitions));
@@ -54,7 +54,7 @@ fn wait_until_durable(broker: &Broker, followed: &[Followed]) {
     {}
 }
 
-/// One request.
+/// One fetch request.
 struct Fetch<'a> {
     world: &'a World,
     broker: &'a Broker,
@@ -63,7 +63,7 @@ struct Fetch<'a> {
 }
 
 impl Fetch<'_> {
-    /// Returns whether a log has changed.
+    /// Runs the fetch, and returns whether any log has changed.
     fn run(&self, followed: Vec<Followed>) -> bool {
         if followed.is_empty() {
             return false;

@@ -1,4 +1,5 @@
-//! The model: what clients have sent and seen of each partition, and whether a replica's log agrees with it.
+//! The reference model: what clients have sent to and seen in each partition, and checks that a replica's log matches
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 
-/// A record's position among all that were sent. It is the beginning of its value, and decides the rest.
+/// A record's sequence number among all records sent. It is the prefix of the record's value and seeds the rest.
 pub(crate) type Serial = usize;
 
 #[derive(Debug)]
@@ -18,11 +19,11 @@ struct Sent {
     key: Bytes,
     len: usize,
     at: Duration,
-    /// The broker has said that it has not appended the record.
+    /// Whether the broker reported that it did not append the record.
     rejected: bool,
 }
 
-/// What a topic's configs have allowed at any time.
+/// The most permissive cleanup settings that a topic has ever had.
 #[derive(Debug, Default)]
 pub(crate) struct Policy {
     compacts: bool,
@@ -48,23 +49,23 @@ impl Policy {
 pub(crate) struct PartitionHistory {
     /// Records that were acknowledged with `acks=all`, or seen below a high watermark.
     committed: BTreeMap<Offset, Serial>,
-    /// The records of each key, in the order of their offsets.
+    /// The records for each key, in offset order.
     by_key: BTreeMap<Bytes, Vec<Serial>>,
-    /// DeleteRecords has named this offset.
+    /// The highest offset passed to DeleteRecords.
     pub(crate) deleted_to: Offset,
-    /// Another program has taken the records before this offset from this broker.
+    /// The broker from which an external program removed the records below this offset.
     pub(crate) offloaded: Option<(NodeId, Offset)>,
-    /// The broker whose copy was removed.
+    /// The broker whose replica was removed.
     pub(crate) removed_from: Option<NodeId>,
-    /// Whether only a segment of that copy was shortened.
+    /// Whether only a segment of that replica was shortened.
     pub(crate) is_shortened: bool,
-    /// Brokers that have missed their replica while it had no committed records.
+    /// Brokers that found their replica missing while it had no committed records.
     pub(crate) lost_when_new: BTreeSet<NodeId>,
-    /// The broker that has last rejected a batch because of a shortage, and when.
+    /// The last broker to reject a batch because of a resource shortage, and when.
     pub(crate) last_rejection: Option<(NodeId, Duration)>,
-    /// Up to where each follower has told its leader that its records are durable, and in which epoch.
+    /// The leader epoch and offset up to which each follower has told its leader that its records are durable.
     pub(crate) promised: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
-    /// The end of the metadata in which each broker was last removed from the replicas.
+    /// For each broker, the metadata end offset at which it was last removed from the replicas.
     pub(crate) unassigned_at: BTreeMap<NodeId, Offset>,
 }
 
@@ -75,7 +76,7 @@ impl PartitionHistory {
     }
 }
 
-/// A replica's log at one moment.
+/// A snapshot of a replica's log.
 #[derive(Debug)]
 pub(crate) struct LogContent {
     pub(crate) start: Offset,
@@ -87,7 +88,7 @@ pub(crate) struct LogContent {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     sent: Vec<Sent>,
-    /// A broker has had reason to report a replica as lost, so others may have to warn of a loss.
+    /// Whether a broker has had reason to report a replica as lost, so that data loss warnings are legitimate.
     pub(crate) has_lost_replicas: bool,
     pub(crate) policies: BTreeMap<TopicId, Policy>,
     partitions: BTreeMap<PartitionId, PartitionHistory>,
@@ -98,7 +99,7 @@ impl History {
         self.partitions.entry(partition).or_default()
     }
 
-    /// Makes a record. Each key must belong to one producer, which sends one batch at a time.
+    /// Creates a record. Each key must belong to one producer, which sends one batch at a time.
     pub(crate) fn send(
         &mut self,
         partition: PartitionId,
@@ -113,7 +114,7 @@ impl History {
     }
 
     pub(crate) fn reject(&mut self, serial: Serial) {
-        self.sent.get_mut(serial).expect("it was sent").rejected = true;
+        self.sent.get_mut(serial).expect("the record was sent").rejected = true;
     }
 
     pub(crate) fn commit(
@@ -124,13 +125,13 @@ impl History {
     ) -> Result<(), String> {
         match self.of(partition).committed.insert(offset, serial) {
             Some(other) if other != serial => Err(format!(
-                "offset {offset} has record {serial}, and had committed record {other}"
+                "offset {offset} has record {serial}, but had committed record {other}"
             )),
             _ => Ok(()),
         }
     }
 
-    /// Compares a log with the model, which learns the log's committed records.
+    /// Verifies a log against the model, and adds the log's committed records to the model.
     pub(crate) fn verify(
         &mut self,
         id: PartitionId,
@@ -172,7 +173,8 @@ impl History {
         }
     }
 
-    /// Whether a record's topic has been compacted, and a later record with its key may be committed.
+    /// Whether the record may have been compacted away: its topic has had compaction enabled, and a later record with
+    /// the same key may be committed.
     fn may_be_compacted(&self, serial: Serial) -> bool {
         let Some(Sent { partition, key, .. }) = self.sent.get(serial) else { return false };
         let all = self.partitions.get(partition).and_then(|partition| partition.by_key.get(key));
@@ -181,7 +183,7 @@ impl History {
             && later.any(|other| self.sent.get(*other).is_some_and(|other| !other.rejected))
     }
 
-    /// Checks that retention, compaction or DeleteRecords allow a log start offset.
+    /// Checks that retention, compaction or DeleteRecords justify a log start offset.
     pub(crate) fn check_start(
         &self,
         id: PartitionId,
@@ -203,7 +205,7 @@ impl History {
         {
             return Ok(());
         }
-        Err(format!("the log starts at {start}, but nothing has allowed to delete offset {offset}"))
+        Err(format!("the log starts at {start}, but nothing allowed deleting offset {offset}"))
     }
 
     fn identify(
@@ -217,14 +219,14 @@ impl History {
         match serial.and_then(|serial| Some((serial, self.sent.get(serial)?))) {
             None => Err("a record that was never sent"),
             Some((_, sent)) if sent.partition.0 != id.0 => {
-                Err("a record of a deleted or another topic")
+                Err("a record from a deleted or different topic")
             }
-            Some((_, sent)) if sent.partition != id => Err("a record of another partition"),
+            Some((_, sent)) if sent.partition != id => Err("a record from another partition"),
             Some((_, sent)) if sent.rejected => Err("a record that was rejected"),
             Some((serial, sent)) if sent.key == key && value(serial, sent.len) == *found => {
                 Ok(serial)
             }
-            Some(_) => Err("a record with other bytes than were sent"),
+            Some(_) => Err("a record whose bytes differ from those sent"),
         }
     }
 }
@@ -249,7 +251,7 @@ mod tests {
     const ID: PartitionId = (TopicId(Uuid([1; 16])), PartitionIndex(0));
     const OTHER: PartitionId = (TopicId(Uuid([2; 16])), PartitionIndex(0));
 
-    /// Records 0 to 2 are committed at these offsets, with the keys a, b, a. Record 3 is of another topic.
+    /// Records 0 to 2 are committed at offsets 0 to 2, with keys a, b, a. Record 3 belongs to another topic.
     fn history(policy: &[(&str, &str)]) -> History {
         let mut history = History::default();
         policy
@@ -282,8 +284,8 @@ mod tests {
             [(0, "a"), (1, "b"), (2, "a")].map(|(at, key)| (at as u64, key, value(at, 20)));
         let with = |second| verify(history(&[]), 0, &[a.clone(), second, c.clone()]);
         assert_eq!(with(b.clone()), "");
-        assert!(with((1, "b", value(1, 30))).contains("other bytes"));
-        assert!(with((1, "a", value(3, 20))).contains("deleted or another topic"));
+        assert!(with((1, "b", value(1, 30))).contains("bytes differ"));
+        assert!(with((1, "a", value(3, 20))).contains("deleted or different topic"));
         assert!(with((1, "a", value(0, 20))).contains("had committed record 1"));
         assert!(verify(history(&[]), 0, &[b.clone(), c.clone()]).contains("offset 0 is missing"));
 
@@ -294,6 +296,6 @@ mod tests {
         let retained =
             |millis| verify(history(&[("retention.ms", millis)]), 1, &[b.clone(), c.clone()]);
         assert_eq!(retained("1000"), "");
-        assert!(retained("6000").contains("nothing has allowed to delete offset 0"));
+        assert!(retained("6000").contains("nothing allowed deleting offset 0"));
     }
 }

@@ -1,4 +1,4 @@
-//! The machine of one broker: its disks, what is wrong with them, and the process that runs on it.
+//! One broker's machine: its disks, its active faults, and the process running on it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::scheduler::{Signal, now, random};
 pub(crate) struct Volume {
     pub(crate) path: String,
     pub(crate) storage: SimStorage,
-    /// Bytes that the broker's files may take now.
+    /// Number of bytes that the broker's files may currently use.
     pub(crate) capacity: usize,
 }
 
@@ -28,24 +28,25 @@ pub(crate) struct Host {
     pub(crate) volumes: Vec<Volume>,
     pub(crate) device: Arc<Device>,
     block_bytes: usize,
-    /// Counts the runs of the operating system.
+    /// Number of reboots of the operating system.
     pub(crate) boot: u32,
     pub(crate) process: Option<Arc<Process>>,
     /// No process starts before this time.
     pub(crate) down_until: Duration,
     pub(crate) isolated: bool,
-    /// How many files each disk may have open.
+    /// Maximum number of open files per disk.
     pub(crate) descriptors_max: Option<usize>,
-    /// The process may have lacked descriptors until this time.
+    /// Time until which the process may have been out of file descriptors.
     pub(crate) lacked_descriptors_until: Duration,
-    /// A call may have failed with EIO since the machine started. After a failed sync the page cache cannot be trusted.
+    /// Whether a call may have failed with EIO since the machine booted. After a failed sync the page cache cannot be
+    /// trusted.
     pub(crate) has_io_error: bool,
-    /// Notified when records are appended here as the leader.
+    /// Notified when this broker appends records as the leader.
     pub(crate) appended: Signal,
 }
 
 impl Host {
-    /// A machine with formatted disks.
+    /// Creates a machine with formatted disks.
     pub(crate) fn new(id: NodeId, plan: &Plan) -> Self {
         let volume = |number| {
             let (path, storage) = (format!("/data-{number}"), SimStorage::new());
@@ -84,7 +85,7 @@ impl Host {
         host
     }
 
-    /// The disks, for a new process.
+    /// Disk handles for a new process.
     pub(crate) fn disks(&self) -> Vec<(String, Arc<Disk>)> {
         let disk =
             |volume: &Volume| Disk { storage: volume.storage.clone(), device: self.device.clone() };
@@ -99,12 +100,12 @@ impl Host {
         }
     }
 
-    /// Whether calls may fail for another reason than a full disk.
+    /// Whether calls may fail for a reason other than a full disk.
     pub(crate) fn is_unreliable(&self) -> bool {
         self.has_io_error || self.descriptors_max.is_some() || now() < self.lacked_descriptors_until
     }
 
-    /// Ends the process at once. Its threads run to their ends on disks that fail every call.
+    /// Kills the process immediately. Its threads run to completion on disks that fail every call.
     pub(crate) fn kill(&mut self, cuts_power: bool) {
         let cuts_power = cuts_power || std::mem::take(&mut self.has_io_error);
         for volume in &mut self.volumes {

@@ -1,4 +1,4 @@
-//! What must hold at all times. `docs/testing.md` lists it.
+//! Invariants that must hold at all times. They are listed in `docs/testing.md`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::producer::BATCH_RECORDS_MAX;
 use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
-/// Verifies a random replica from time to time.
+/// Periodically verifies a random replica.
 pub(crate) fn keep_verifying(world: &World) {
     while world.pause_in(Stage::Faults, millis_below(1_000)) {
         let Some(broker) = world.broker(random(|random| *random.choose(&world.ids()))) else {
@@ -31,8 +31,8 @@ pub(crate) fn keep_verifying(world: &World) {
     }
 }
 
-/// Compares a replica's bytes with the model. The current leader must have all committed records. Returns false if the
-/// log could not be read.
+/// Compares a replica's contents with the model. The current leader must have all committed records. Returns false if
+/// the log could not be read.
 pub(crate) fn verify_replica(
     world: &World,
     broker: &Broker,
@@ -47,12 +47,12 @@ pub(crate) fn verify_replica(
     let (Some(read), true) = (read.flatten(), broker.process.is_alive()) else { return false };
     let verified = world.with(|state| {
         let log = match read {
-            // A deleted topic may get the configs of its successor.
+            // A deleted topic may get the configs of a recreated topic with the same name.
             _ if state.partition(id).is_none() => return Ok(false),
             Ok(log) => log,
             Err(ReadError::Disk(_)) if state.host(node).has_io_error => return Ok(false),
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => return Ok(false),
-            Err(error) => return Err(format!("it cannot be read: {error}")),
+            Err(error) => return Err(format!("failed to read the log: {error}")),
         };
         let leader = before.filter(|it| it.leader == Some(node)).map(|it| it.leader_epoch);
         let still_leads =
@@ -87,7 +87,8 @@ fn read_log(log: &mut PartitionLog<Disk>, high_watermark: Offset) -> Result<LogC
     Ok(LogContent { start, high_watermark, end, chunks })
 }
 
-/// No directory fails without an I/O error, and no broker warns of a loss that cannot have happened.
+/// Checks that no directory fails without an I/O error, and that the broker does not warn of data loss that cannot have
+/// happened.
 pub(crate) fn check_broker(world: &World, broker: &Broker) {
     let id = broker.id();
     let (has_io_error, has_lost_replicas) =
@@ -97,16 +98,15 @@ pub(crate) fn check_broker(world: &World, broker: &Broker) {
         return;
     }
     if 0 < broker.replicas.directories.offline_directory_count() && !has_io_error {
-        world.violate(format_args!(
-            "a log directory of broker {id} has failed without an I/O error"
-        ));
+        world.violate(format_args!("a log directory of broker {id} failed without an I/O error"));
     }
     if 0 < warnings && !has_lost_replicas {
         world.violate(format_args!("broker {id} warns that committed records may be lost"));
     }
 }
 
-/// No replica is corrupt or incomplete without a cause. Replication would repair that unnoticed.
+/// Checks that no replica is reported as corrupt or incomplete without a cause. Replication would otherwise repair it
+/// unnoticed.
 pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[Assignment]) {
     let (id, image) = (broker.id(), world.image());
     let lost = assignments
@@ -119,12 +119,12 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
         let excused = world.with(|state| {
             state.history.has_lost_replicas = true;
             let history = state.history.of((topic.id, index));
-            // The broker may have stopped before it had created the replica durably.
+            // The broker may have stopped before it had durably created the replica.
             let is_new =
                 history.committed_end() == Offset::ZERO || history.lost_when_new.contains(&id);
             history.lost_when_new.extend(is_new.then_some(id));
             let was_removed = history.removed_from == Some(id);
-            // The checkpoints may still have the lines of an earlier replica with this name.
+            // The checkpoints may still have entries from an earlier replica with this name.
             let is_uncreated = !is_trusted
                 && history.promised.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
@@ -136,10 +136,13 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
     }
 }
 
-/// Every entry of a journal fits its segment, and no checkpoint says that records are deleted which are not.
+/// Checks that every journal entry matches its segment, and that no checkpoint marks records as deleted that are not.
 pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogDirectory<Disk>) {
     if let Some(path) = directory.quarantined().first() {
-        world.violate(format_args!("the journal of broker {id} does not fit: {}", path.display()));
+        world.violate(format_args!(
+            "the journal of broker {id} does not match its segment: {}",
+            path.display()
+        ));
     }
     world.count(
         "bytes restored from journals",
@@ -153,7 +156,7 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
             continue;
         };
         let checked = world.with(|state| match state.history.of(partition).offloaded {
-            // Any other line may be that of a deleted topic.
+            // Any other entry may belong to a deleted topic.
             Some((node, to)) if (node, to) == (id, start) => {
                 state.history.check_start(partition, start, now())
             }
@@ -165,7 +168,8 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
     }
 }
 
-/// A follower keeps all records before an offset that it has fetched from, unless its leader says otherwise.
+/// Records a follower's fetch offset and checks that it has not moved back: a follower must keep all records below an
+/// earlier fetch offset, unless its leader tells it to truncate.
 pub(crate) fn note_promise(
     world: &World,
     broker: &Broker,
@@ -180,7 +184,7 @@ pub(crate) fn note_promise(
     let earlier = world.with(|state| {
         let history = state.history.of(partition.id());
         let is_current = history.unassigned_at.get(&id).is_none_or(|at| *at <= applied);
-        // The fetcher of a former leader may be late.
+        // A fetch from a former leader may arrive late.
         let is_latest = history.promised.get(&id).is_none_or(|(latest, _)| *latest <= epoch);
         (is_current && is_latest).then(|| history.promised.insert(id, (epoch, offset)))?
     });

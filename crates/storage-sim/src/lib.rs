@@ -1,9 +1,9 @@
-//! Deterministic simulation of brokers' storage: the real threads of crate `partitions`, on simulated disks.
+//! Deterministic simulation of broker storage: runs the real threads of the `partitions` crate on simulated disks.
 //!
-//! Flushers, syncers, the mover, the cleaner, the scrub, housekeeping, deletion and recovery are the shipped code, as are
-//! the log, the replica and the controller's decisions. What uses the network in a real node is written again here:
-//! `follower`, `lifecycle` and `producer`. A seed decides the `plan`, the order of all threads, and the `faults`;
-//! `invariants`, `durability` and `overdue` say what must hold.
+//! Flushers, syncers, the mover, the cleaner, the scrubber, housekeeping, deletion and recovery are production code, as
+//! are the log, the replica and the controller logic. The parts that use the network in a real node are reimplemented
+//! here: `follower`, `lifecycle` and `producer`. A seed determines the `plan`, the thread schedule and the `faults`;
+//! `invariants`, `durability` and `overdue` define the properties that must hold.
 
 mod controller;
 mod disk;

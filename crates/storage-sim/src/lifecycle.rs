@@ -1,4 +1,4 @@
-//! A broker's requests to the controller, as crates `controller` and `partitions` send them over the network:
+//! Simulates the requests that the `controller` and `partitions` crates send from a broker to the controller:
 //! registration, heartbeats, directory assignments and ISR changes. Responses may be lost.
 
 use std::future::poll_fn;
@@ -25,7 +25,7 @@ use crate::world::World;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How long a broker waits for the controller's permission to stop.
+/// How long a broker waits for the controller to approve a controlled shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn send(world: &World, broker: &Broker, request: Request) -> Option<Response> {
@@ -35,7 +35,7 @@ fn send(world: &World, broker: &Broker, request: Request) -> Option<Response> {
     (broker.is_connected(world) && !random(|random| random.once_in(100))).then_some(response)
 }
 
-/// Returns when the broker is killed, cannot go on, or may shut down.
+/// Registers the broker and sends heartbeats. Returns when the broker is killed, hits a fatal error, or may shut down.
 pub(crate) fn keep_registered(world: &World, broker: &Broker) {
     let (process, directories, node) =
         (&broker.process, &broker.replicas.directories, &broker.replicas.node);
@@ -139,7 +139,7 @@ fn assign(world: &World, broker: &Broker, epoch: BrokerEpoch) {
     }
 }
 
-/// Asks the controller for the ISR changes that this broker's leaders want.
+/// Sends this broker's pending ISR changes to the controller.
 pub(crate) fn change_isrs(world: &World, broker: &Broker) {
     let changes = &broker.replicas.isr_changes;
     while broker.process.is_serving() {

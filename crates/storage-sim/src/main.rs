@@ -1,4 +1,4 @@
-//! The binary `storage-sim`: runs seeds on all cores, and prints violations and what has happened.
+//! The `storage-sim` binary: runs seeds on all cores, and prints violations and event counts.
 #![allow(clippy::print_stdout, reason = "printing is what the command is for")]
 
 use std::io::{IsTerminal, Write as _};
@@ -10,7 +10,7 @@ use clap::Parser;
 use ottla_storage_sim::{Counts, Report, print_log, run_seed};
 use parking_lot::Mutex;
 
-/// Simulate brokers' storage threads on disks that fill up and lose power.
+/// Simulate broker storage threads on disks that fill up and lose power.
 #[derive(Debug, Parser)]
 #[command(name = "storage-sim")]
 struct Arguments {
@@ -20,16 +20,16 @@ struct Arguments {
     /// Number of seeds.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Threads that run seeds; all cores by default.
+    /// Number of threads that run seeds; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Stop after so many seeds have failed.
+    /// Stop after this many seeds have failed.
     #[arg(long, default_value_t = 20)]
     failures: usize,
-    /// Print the log of the run.
+    /// Print the run's log.
     #[arg(long, conflicts_with = "seeds")]
     log: bool,
-    /// Also print every call that changes a disk.
+    /// Also print every call that modifies a disk.
     #[arg(long, requires = "log")]
     calls: bool,
 }
@@ -87,10 +87,10 @@ fn main() -> Result<()> {
     let Totals { seeds, time, turns, counts, failed } = totals.into_inner();
     counts.iter().for_each(|(what, count)| println!("{count:>12}  {what}"));
     let (hours, took) = (time.as_secs_f64() / 3600.0, begun.elapsed().as_secs_f64());
-    println!("{seeds} seeds, {hours:.1} simulated hours, {turns} turns of threads, in {took:.1} s");
+    println!("{seeds} seeds, {hours:.1} simulated hours, {turns} scheduler turns, in {took:.1} s");
     ensure!(
         failed.is_empty(),
-        "failed seeds: {failed:?}; `cargo xtask storage-sim --seed N --log` shows one"
+        "failed seeds: {failed:?}; replay one with `cargo xtask storage-sim --seed N --log`"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Administrative operations, as a cluster's operator does them while it runs.
+//! Simulates the administrative operations that an operator performs on a running cluster.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) fn keep_operating(world: &World) {
     }
 }
 
-/// None if the operation was not possible.
+/// Performs an operation. Returns `None` if it was not possible.
 fn operate(
     world: &World,
     operation: Operation,
@@ -46,12 +46,12 @@ fn operate(
 ) -> Option<()> {
     let topic = world.image().topic_by_id(id.0)?.clone();
     let name = topic.name.to_string();
-    tracing::info!("{operation:?} of {name}-{}", id.1);
+    tracing::info!("{operation:?} on {name}-{}", id.1);
     let request = match operation {
         Operation::MoveReplica => return move_replica(world, id, state),
         Operation::DeleteRecords => return delete_records(world, id, state),
         Operation::Reassign => {
-            // A new replica would copy the log start offset, which the model takes for a deletion.
+            // A new replica would copy the log start offset, which the model would mistake for a deletion.
             world.with(|it| it.history.of(id).offloaded.is_none()).then_some(())?;
             let replicas =
                 state.adding.is_empty().then(|| draw_replicas(world, replication_factor(state)));
@@ -85,7 +85,7 @@ fn operate(
     Some(())
 }
 
-/// Follows the runbook where a corrupt replica keeps a partition without a leader, although all brokers are up.
+/// Follows the runbook when a corrupt replica leaves a partition leaderless although all brokers are up.
 pub(crate) fn elect_for_corrupt_leaders(world: &World) {
     let image = world.image();
     for (id, _) in world.partitions().into_iter().filter(|(_, state)| state.leader.is_none()) {

@@ -1,4 +1,5 @@
-//! What a broker with a full disk must do soon: free the space that it may free, and let others lead.
+//! Liveness checks for a broker with a full disk: it must promptly free the space that it can, and hand over
+//! leadership.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +13,7 @@ use crate::process::Broker;
 use crate::scheduler::now;
 use crate::world::{Stage, World};
 
-/// Checks in a row, one each second, after which a duty is overdue.
+/// Number of consecutive checks, one per second, after which a pending action is overdue.
 const CHECKS_MAX: u32 = 6;
 
 pub(crate) fn keep_checking(world: &World) {
@@ -30,8 +31,8 @@ pub(crate) fn keep_checking(world: &World) {
     }
 }
 
-/// The log directories of a broker that count as full or have less than a sixteenth free, with their positions. None if anything else is
-/// wrong with the broker.
+/// A broker's log directories that are marked as full or have less than 1/16 free, with their indexes. Returns `None`
+/// if the broker has any other problem.
 fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimStorage)>> {
     let is_active = broker.replicas.node.image.load().is_active(broker.id())
         && world.image().is_active(broker.id());
@@ -51,7 +52,7 @@ fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimS
 fn duties(world: &World, broker: &Broker) -> Vec<String> {
     let (id, node, mut duties) = (broker.id(), &broker.replicas.node, Vec::new());
     let Some(_request) = broker.process.begin_request() else { return duties };
-    // Each process gets its own time.
+    // Including the epoch restarts the count for each new process.
     let who = format!("broker {id} (epoch {})", node.registration.raw_epoch());
     for (place, path, disk) in full_disks(world, broker).unwrap_or_default() {
         world.count("seconds with a full disk", 1);
@@ -60,7 +61,7 @@ fn duties(world: &World, broker: &Broker) -> Vec<String> {
             let is_deleted = |name: TopicPartition| {
                 let text = disk.read_small(&entry.path.join("partition.metadata")).ok().flatten();
                 let id = image.topic(&name.topic).map(|topic| topic.id.to_string());
-                // A creation that failed may leave a directory without records.
+                // A failed creation may leave a directory without records.
                 let mut files = disk.list(&entry.path).unwrap_or_default().into_iter();
                 files.any(|file| file.name.ends_with(".log") && 0 < file.len)
                     && text.is_some_and(|text| id.is_none_or(|id| !text.ends_with(id.as_bytes())))

@@ -1,13 +1,15 @@
-//! What a seed decides before its run: the cluster, its settings, and which operations and faults occur.
+//! The run parameters that a seed determines up front: the cluster, its settings, and which operations and faults
+//! occur.
 //!
-//! Each run takes a random subset of them, because a few that occur often interact more than all at once.
+//! Each run uses a random subset of the operations and faults, because a few that occur often interact more than all of
+//! them at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_testkit::Random;
 
-/// What an operator does.
+/// An administrative operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
     MoveReplica,
@@ -19,7 +21,7 @@ pub(crate) enum Operation {
     ElectPreferred,
 }
 
-/// What goes wrong.
+/// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultKind {
     Kill,
@@ -27,10 +29,10 @@ pub(crate) enum FaultKind {
     PowerCut,
     PowerCutAll,
     CleanRestart,
-    /// A broker reaches neither the controller nor other brokers; clients still reach it.
+    /// A broker cannot reach the controller or other brokers, but clients can still reach it.
     Isolate,
     FullDisk,
-    /// For a while, or for one call.
+    /// File descriptors run out, either for a while or for a single call.
     NoDescriptors,
     /// One call fails with EIO.
     IoError,
@@ -44,7 +46,7 @@ pub(crate) enum FaultKind {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) brokers: u32,
-    /// Log directories of each broker, each on a disk of its own.
+    /// Number of log directories per broker, each on its own disk.
     pub(crate) directories: usize,
     pub(crate) disk_bytes: usize,
     pub(crate) block_bytes: usize,
@@ -52,17 +54,18 @@ pub(crate) struct Plan {
     pub(crate) open_partitions_max: usize,
     pub(crate) sync_micros: u64,
     pub(crate) topics: usize,
-    /// The time with operations and faults.
+    /// Duration of the stage with operations and faults.
     pub(crate) duration: Duration,
-    /// The longest pauses of a producer, the operator and the faults, in milliseconds.
+    /// Maximum pause between produce requests in milliseconds. The next two fields are the same for operations and
+    /// faults.
     pub(crate) produce_millis: u64,
     pub(crate) operation_millis: u64,
     pub(crate) fault_millis: u64,
-    /// A bit for each period of two seconds in which every request has one partition.
+    /// One bit per two-second period; if it is set, every request in that period has a single partition.
     serial_periods: u64,
     pub(crate) operations: Vec<Operation>,
     pub(crate) faults: Vec<FaultKind>,
-    /// Of every broker.
+    /// Configs for every broker.
     pub(crate) settings: BTreeMap<String, String>,
 }
 
@@ -113,7 +116,7 @@ impl Plan {
         }
     }
 
-    /// Whether producers write one partition at a time. Then old frames stay in the journal, because it is hardly used.
+    /// Whether producers write to one partition at a time. The journal is then hardly used, so old frames stay in it.
     pub(crate) fn is_serial_at(&self, time: Duration) -> bool {
         self.serial_periods >> (time.as_secs() / 2 % 64) & 1 == 1
     }
@@ -158,7 +161,7 @@ fn settings(random: &mut Random) -> BTreeMap<String, String> {
     choices.map(|(key, values)| (key.to_owned(), (*random.choose(values)).to_owned())).into()
 }
 
-/// Topic configs that are drawn at a topic's creation, and changed later.
+/// Topic configs that are chosen at random when a topic is created, and altered later.
 pub(crate) const TOPIC_CONFIGS: [(&str, &[&str]); 9] = [
     ("cleanup.policy", &["delete", "delete", "compact", "compact", "compact,delete"]),
     ("internal.segment.bytes", &["2000", "8000", "1000000"]),

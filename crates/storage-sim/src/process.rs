@@ -1,4 +1,4 @@
-//! One run of a broker: starts the real storage, drives it as crate `broker` does, and shuts it down.
+//! One broker process: starts the real storage layer, drives it as the `broker` crate does, and shuts it down.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::scheduler::{Signal, millis_below, now, pause, random};
 use crate::world::{Stage, World};
 use crate::{durability, follower, invariants, lifecycle};
 
-/// A process, from before it has opened its directories.
+/// A broker process. It exists before its directories are opened.
 pub(crate) struct Process {
     pub(crate) id: NodeId,
     killed: AtomicBool,
-    /// It was asked to shut down.
+    /// Whether a controlled shutdown was requested.
     terminated: AtomicBool,
-    /// Its workers are to end.
+    /// Whether the workers must stop.
     closing: AtomicBool,
-    /// Notified when one of these changes.
+    /// Notified when one of these flags changes.
     pub(crate) interrupted: Signal,
     broker: Mutex<Option<Arc<Broker>>>,
-    /// Each request that is being handled has a clone.
+    /// Each request in progress holds a clone.
     requests: Arc<()>,
 }
 
@@ -53,7 +53,7 @@ impl Process {
         self.interrupted.notify();
     }
 
-    /// Whether the rest of the world still sees what it does.
+    /// Whether the process has not been killed, so that its actions are still visible to the rest of the simulation.
     pub(crate) fn is_alive(&self) -> bool {
         !self.killed.load(Relaxed)
     }
@@ -66,7 +66,7 @@ impl Process {
         !self.closing.load(Relaxed)
     }
 
-    /// Waits for some time, unless the process closes; returns whether it still serves.
+    /// Sleeps for `time`, or until the process closes. Returns whether it is still serving.
     pub(crate) fn pause(&self, time: Duration) -> bool {
         if self.is_serving() {
             self.interrupted.wait(time);
@@ -74,7 +74,7 @@ impl Process {
         self.is_serving()
     }
 
-    /// Runs a future until it completes, unless the process closes or the timeout passes.
+    /// Runs a future until it completes, the process closes or the timeout expires.
     pub(crate) fn wait_for<T>(
         &self,
         timeout: Duration,
@@ -83,7 +83,7 @@ impl Process {
         self.is_serving().then(|| self.interrupted.interrupts(timeout, future))?
     }
 
-    /// Keeps the logs open until the result is dropped; none if the process no longer serves.
+    /// Keeps the logs open until the returned guard is dropped. Returns `None` if the process is no longer serving.
     pub(crate) fn begin_request(&self) -> Option<Arc<()>> {
         self.is_serving().then(|| self.requests.clone())
     }
@@ -104,7 +104,7 @@ impl Broker {
         self.process.id
     }
 
-    /// Whether it can send to the controller and to other brokers.
+    /// Whether this broker can reach the controller and other brokers.
     pub(crate) fn is_connected(&self, world: &World) -> bool {
         self.process.is_alive() && !world.with(|state| state.host(self.id()).isolated)
     }
@@ -146,15 +146,15 @@ fn run(world: &Arc<World>, process: &Arc<Process>, disks: Vec<(String, Arc<Disk>
     }
 }
 
-/// Ends the process, unless it was killed. Only an unreliable machine excuses a failure.
+/// Exits the process, unless it was already killed. A failure is a violation unless the machine is unreliable.
 fn exit(world: &World, process: &Process, failure: Option<String>) {
     if !process.is_alive() {
         return;
     }
-    tracing::info!(failure, "the process ends");
+    tracing::info!(failure, "process exiting");
     if let Some(failure) = failure.filter(|_| !world.with(|it| it.host(process.id).is_unreliable()))
     {
-        world.violate(format_args!("broker {} has ended: {failure}", process.id));
+        world.violate(format_args!("broker {} exited: {failure}", process.id));
     }
     world.with(|state| state.host(process.id).kill(false));
 }
@@ -203,10 +203,10 @@ fn open(
     Ok(ReplicaManager::open(node, found, &machine)?)
 }
 
-/// What a thread of a broker does.
+/// The body of a broker thread.
 type Work = Box<dyn FnOnce(&World, &Broker) + Send>;
 
-/// Runs the broker until it is killed, has shut down, or cannot go on.
+/// Runs the broker until it is killed, has shut down, or hits a fatal error.
 fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     let Broker { process, replicas } = &**broker;
     let spawn = |name: &str, work: Work| -> Thread {
@@ -247,7 +247,8 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     exit(world, process, None);
 }
 
-/// Applies the newest metadata, late at times, and repeats what a shortage has prevented.
+/// Applies the latest metadata, sometimes with a delay, and retries the operations that failed because of a resource
+/// shortage.
 fn publish(world: &World, broker: &Broker) {
     let Broker { process, replicas } = broker;
     let (node, mut last) = (&replicas.node, Arc::new(ClusterImage::new()));
@@ -260,7 +261,7 @@ fn publish(world: &World, broker: &Broker) {
                 continue;
             }
         }
-        // Until this process is registered, the metadata may name it as a leader that it no longer is.
+        // Until this process is registered, stale metadata may still list it as a leader.
         if last.metadata_version().is_none()
             && !image.is_registered(node.id(), node.identity.incarnation)
         {

@@ -1,4 +1,4 @@
-//! Producers: each request has batches for several partitions of one broker, so that they share syncs.
+//! Simulated producers. Each request has batches for several partitions on one broker, so that they share syncs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::world::{Stage, World};
 pub(crate) const BATCH_RECORDS_MAX: u64 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sends until the faults stop.
+/// Sends requests until the faults stop.
 pub(crate) fn keep_producing(world: &World, producer: u8) {
     while world.pause_in(Stage::Faults, millis_below(world.plan.produce_millis)) {
         let id = random(|random| *random.choose(&world.ids()));
@@ -36,7 +36,8 @@ pub(crate) fn keep_producing(world: &World, producer: u8) {
     }
 }
 
-/// Sends one request to the partitions that a broker thinks it leads; returns those that were acknowledged.
+/// Sends one request to the partitions that a broker believes it leads, and returns the partitions that were
+/// acknowledged.
 pub(crate) fn produce(
     world: &World,
     (producer, acks): (u8, Acks),
@@ -86,7 +87,7 @@ fn append(
     partition: &Arc<Partition<Disk>>,
     (producer, acks): (u8, Acks),
 ) -> Option<(Appended, Vec<Serial>)> {
-    // A shutdown ends all requests before it closes the logs.
+    // A shutdown finishes all requests before it closes the logs.
     let _request = broker.process.begin_request()?;
     let wall = broker.replicas.node.clock.wall();
     let mut batch = BatchBuilder::new(Compression::None);
@@ -95,7 +96,7 @@ fn append(
         batch = batch.producer(id, ProducerEpoch(0), Sequence(0));
     }
     let record = |_| {
-        // Most keys are overwritten soon, and some never.
+        // Most keys are overwritten soon; some never are.
         let key = random(|it| if it.once_in(6) { it.bits() } else { it.below(4) });
         let key = Bytes::from(format!("{producer}-{key}"));
         let len = random(|random| *random.choose(&[8, 40, 40, 150, 600]));
@@ -120,7 +121,10 @@ fn append(
                 it.history.of(partition.id()).last_rejection = Some((broker.id(), now()))
             });
         } else if !code.retriable() {
-            world.violate(format_args!("{} gives a producer {code}", partition.topic_partition()));
+            world.violate(format_args!(
+                "{} returned non-retriable error {code} to a producer",
+                partition.topic_partition()
+            ));
         }
     }
     None

@@ -1,4 +1,5 @@
-//! One run: faults, then recovery without a restart, then a crash of all brokers; the logs are verified throughout.
+//! One simulation run: faults, then recovery without a restart, then a crash of all brokers. The logs are verified
+//! throughout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::scheduler::{self, now, random};
 use crate::world::{Counts, Findings, Stage, World};
 use crate::{faults, invariants, operator, overdue, process, producer};
 
-/// How long a cluster may take to be healthy once the faults have stopped.
+/// How long a cluster may take to become healthy once the faults have stopped.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a run.
@@ -21,24 +22,25 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Report {
     /// The first invariant that was violated, and when.
     pub violation: Option<String>,
-    /// What has happened, and how often.
+    /// Event counts.
     pub counts: Counts,
     /// Simulated time.
     pub time: Duration,
-    /// How often a thread got a turn.
+    /// Number of times a thread was scheduled.
     pub turns: u64,
-    /// Equal for equal runs.
+    /// A fingerprint that is the same for identical runs.
     pub digest: u64,
 }
 
-/// Runs the simulation that a seed decides.
+/// Runs the simulation for a seed.
 ///
 /// # Panics
-/// If tokio's runtime cannot be built.
+/// If the tokio runtime cannot be built.
 pub fn run_seed(seed: u64) -> Report {
-    // Crate `partitions` hands its network tasks to a runtime, which never runs them here.
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().build().expect("it needs no resources");
+    // The `partitions` crate spawns its network tasks on a runtime, which never runs them here.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .expect("building a runtime without drivers cannot fail");
     let _entered = runtime.enter();
     let findings = Arc::new(Mutex::new(Findings::default()));
     let theirs = findings.clone();
@@ -49,7 +51,7 @@ pub fn run_seed(seed: u64) -> Report {
 }
 
 fn direct(world: &Arc<World>) {
-    tracing::info!(plan = ?world.plan, "the run begins");
+    tracing::info!(plan = ?world.plan, "starting the run");
     world.spawn("controller".to_owned(), |world| {
         while world.pause_in(Stage::Recovery, Duration::from_millis(250)) {
             world.control(|controller| controller.tick());
@@ -73,13 +75,13 @@ fn direct(world: &Arc<World>) {
     tracing::warn!("the faults have stopped");
     repair_hosts(world);
     wait_until_healthy(world);
-    tracing::warn!("all brokers crash");
+    tracing::warn!("crashing all brokers");
     world.with(|state| state.hosts.iter_mut().for_each(|host| host.kill(world.plan.cuts_power())));
     wait_until_healthy(world);
     world.enter(Stage::Over);
 }
 
-/// Enlarges all disks. Only a machine with an I/O error is restarted.
+/// Clears the disk faults and enlarges all disks. Only machines with an I/O error are restarted.
 fn repair_hosts(world: &World) {
     world.with(|state| {
         for host in &mut state.hosts {
@@ -96,14 +98,14 @@ fn repair_hosts(world: &World) {
     });
 }
 
-/// Waits until `check` finds nothing wrong.
+/// Waits until `check` succeeds.
 fn wait_for(world: &World, mut check: impl FnMut() -> Result<(), String>) {
     let deadline = now() + RECOVERY_TIMEOUT;
     while world.pause_in(Stage::Recovery, Duration::from_millis(500)) {
         match check() {
             Ok(()) => return,
             Err(what) if deadline < now() => {
-                world.violate(format_args!("the cluster does not recover: {what}"))
+                world.violate(format_args!("the cluster did not recover: {what}"))
             }
             Err(_) => {}
         }
@@ -126,13 +128,16 @@ fn check_brokers(world: &World) -> Result<(), String> {
             return Err(format!("{path} of broker {id} is out of {shortage}"));
         }
         if let Some(view) = directories.move_views().first() {
-            return Err(format!("broker {id} still moves {}", view.partition.topic_partition()));
+            return Err(format!(
+                "broker {id} is still moving {}",
+                view.partition.topic_partition()
+            ));
         }
     }
     Ok(())
 }
 
-/// Waits until every partition is fully replicated and takes records, and verifies all replicas.
+/// Waits until every partition is fully replicated and accepts records, then verifies all replicas.
 fn wait_until_healthy(world: &World) {
     let mut written = BTreeSet::new();
     wait_for(world, || {

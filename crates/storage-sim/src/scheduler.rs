@@ -1,7 +1,7 @@
-//! Runs the threads of a simulation as coroutines, one at a time, in an order and on a clock that a seed decides.
+//! Runs a simulation's threads as coroutines, one at a time, with a schedule and clock determined by the seed.
 //!
-//! A thread may lose its turn at every lock and every call to a disk. At times it also stalls there for a while, as a
-//! real one does on a busy machine. Time passes only while all threads wait.
+//! A thread may be preempted at every lock and every disk call. Sometimes it also stalls there for a while, as a real
+//! thread does on a busy machine. Time advances only while all threads are waiting.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,14 +17,14 @@ use generator::{Generator, Gn};
 use ottla_sys::threads::{self, Scheduler};
 use ottla_testkit::Random;
 
-/// Stack of each thread, in words.
+/// Stack size of each thread, in words.
 const STACK_WORDS: usize = 64 << 10;
 /// The wall clock at the start: 2026-01-01.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
-/// A run that takes more turns, or more time, does not end.
+/// A run that exceeds this many turns, or `TIME_MAX`, is considered hung.
 const TURNS_MAX: u64 = 20_000_000;
 const TIME_MAX: Duration = Duration::from_secs(600);
-/// No thread waits for this key.
+/// Key for plain sleeps; it is never notified.
 const SLEEP: usize = 0;
 
 type Coroutine = Generator<'static, (), ()>;
@@ -44,14 +44,14 @@ struct State {
     threads: Vec<Thread>,
     running: Option<usize>,
     runnable: Vec<usize>,
-    /// Threads that wait for a lock; they try again after another thread's turn.
+    /// Threads waiting for a lock. They retry after another thread's turn.
     contending: Vec<usize>,
-    /// Whether the running thread has done more than to find its lock still taken.
+    /// Whether the running thread has done anything besides finding its lock still held.
     progressed: bool,
-    /// Keys, and the threads that wait for them, oldest first.
+    /// Wait keys and the threads blocked on them, oldest first.
     blocked: Vec<(usize, usize)>,
     timers: BTreeSet<(Duration, usize)>,
-    /// A thread loses its turn, or stalls, at one in so many opportunities.
+    /// A thread is preempted at one in `switch_odds` opportunities, and stalls at one in `stall_odds`.
     switch_odds: u64,
     stall_odds: u64,
     last_key: usize,
@@ -60,23 +60,23 @@ struct State {
 
 struct Thread {
     name: String,
-    /// None while it runs, and after its end.
+    /// `None` while the thread is running and after it has finished.
     coroutine: Option<Coroutine>,
     deadline: Option<Duration>,
     timed_out: bool,
 }
 
-/// How a simulation has ended.
+/// The outcome of a simulation.
 pub(crate) struct Ending {
     pub(crate) time: Duration,
     pub(crate) turns: u64,
     /// The next random number, which depends on every decision of the run.
     pub(crate) digest: u64,
-    /// A panic, or threads that never end.
+    /// Describes a panic, or threads that never finish.
     pub(crate) failure: Option<String>,
 }
 
-/// Runs `main`, and all threads that it spawns, to their ends.
+/// Runs `main` and all threads that it spawns to completion.
 pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> Ending {
     let mut random = Random::new(seed);
     let state = State {
@@ -129,9 +129,9 @@ impl Executor {
         }
     }
 
-    /// Ends the turn of the running thread, after `note` has recorded what it waits for.
+    /// Ends the running thread's turn, after `record_wait` has recorded what it is waiting for.
     fn suspend(&self, note: impl FnOnce(&mut State, usize)) -> usize {
-        let id = self.state.borrow().running.expect("only a simulated thread waits");
+        let id = self.state.borrow().running.expect("only a simulated thread can wait");
         note(&mut self.state.borrow_mut(), id);
         #[expect(deprecated, reason = "a scope cannot be passed through the simulated code")]
         generator::yield_with(());
@@ -141,10 +141,10 @@ impl Executor {
 
 impl State {
     fn thread(&mut self, id: usize) -> &mut Thread {
-        self.threads.get_mut(id).expect("ids are positions")
+        self.threads.get_mut(id).expect("thread ids are valid indexes")
     }
 
-    /// Chooses the thread that runs next; none if all have ended.
+    /// Chooses the next thread to run. Returns `None` if all have finished.
     fn next_turn(&mut self) -> Result<Option<(usize, Coroutine)>, String> {
         if self.runnable.is_empty()
             && let Some(&(deadline, id)) = self.timers.first()
@@ -159,7 +159,7 @@ impl State {
             return if left.is_empty() {
                 Ok(None)
             } else {
-                Err(format!("threads do not end: {left:?}"))
+                Err(format!("threads did not finish: {left:?}"))
             };
         }
         let id = self.runnable.swap_remove(self.random.index(self.runnable.len()));
@@ -243,7 +243,7 @@ impl Scheduler for Executor {
 }
 
 fn executor() -> Rc<Executor> {
-    CURRENT.with_borrow(Clone::clone).expect("a simulation runs")
+    CURRENT.with_borrow(Clone::clone).expect("must be called inside a simulation")
 }
 
 /// Time since the start of the simulation.
@@ -251,19 +251,19 @@ pub(crate) fn now() -> Duration {
     executor().state.borrow().now
 }
 
-/// The time and the running thread, for a line of the log; none outside of a simulated thread.
+/// The time and the running thread's name, for a log line. Returns `None` outside a simulated thread.
 pub(crate) fn context() -> Option<(Duration, String)> {
     let executor = CURRENT.with_borrow(Clone::clone)?;
     let state = executor.state.try_borrow().ok()?;
     Some((state.now, state.threads.get(state.running?)?.name.clone()))
 }
 
-/// Draws from the run's random numbers.
+/// Draws from the run's random number generator.
 pub(crate) fn random<T>(draw: impl FnOnce(&mut Random) -> T) -> T {
     draw(&mut executor().state.borrow_mut().random)
 }
 
-/// A random duration below so many milliseconds.
+/// A random duration below `limit` milliseconds.
 pub(crate) fn millis_below(most: u64) -> Duration {
     Duration::from_micros(random(|random| random.below(most * 1_000)))
 }
@@ -277,7 +277,7 @@ pub(crate) fn pause(time: Duration) {
     executor().block(SLEEP, Some(time));
 }
 
-/// Something that threads wait for. A notification wakes those that wait at that moment.
+/// An event that threads can wait for. A notification wakes only the threads that are waiting at that moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Signal(usize);
 
@@ -285,7 +285,7 @@ impl Signal {
     pub(crate) fn new() -> Self {
         let executor = executor();
         let mut state = executor.state.borrow_mut();
-        // Other keys are addresses, which are larger.
+        // All other keys are addresses, which are larger, so they cannot collide.
         state.last_key += 1;
         Self(state.last_key)
     }
@@ -296,12 +296,12 @@ impl Signal {
         }
     }
 
-    /// Returns false if the timeout came first.
+    /// Waits for a notification. Returns false on timeout.
     pub(crate) fn wait(self, timeout: Duration) -> bool {
         !executor().block(self.0, Some(timeout))
     }
 
-    /// Runs a future until it completes, or until this signal is notified or the timeout has passed.
+    /// Runs a future until it completes, this signal is notified, or the timeout expires.
     pub(crate) fn interrupts<T>(
         self,
         timeout: Duration,
@@ -316,7 +316,7 @@ impl Signal {
             }
             if !woken.flag.swap(false, Ordering::Relaxed) {
                 let executor = executor();
-                let id = executor.state.borrow().running.expect("only a simulated thread waits");
+                let id = executor.state.borrow().running.expect("only a simulated thread can wait");
                 executor.state.borrow_mut().blocked.push((self.0, id));
                 woken.signal.wait(deadline.saturating_sub(now()));
                 woken.flag.swap(false, Ordering::Relaxed).then_some(())?;

@@ -1,4 +1,4 @@
-//! Prints the log of a run, with the simulated time and the thread of each line.
+//! Prints a run's log, with the simulated time and thread name on each line.
 
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -14,7 +14,7 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Makes all later runs of this process print their logs, with or without the calls that change a disk.
+/// Makes all later runs in this process print their logs, optionally including the calls that modify a disk.
 pub fn print_log(with_calls: bool) {
     let level = if with_calls { tracing::Level::DEBUG } else { tracing::Level::INFO };
     tracing_subscriber::fmt()

@@ -1,4 +1,4 @@
-//! What all threads of a run share: the controller, the machines, the model, and the first violation.
+//! State shared by all threads of a run: the controller, the machines, the model, and the first violation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::plan::Plan;
 use crate::process::{Broker, Process};
 use crate::scheduler::{Signal, now};
 
-/// How often things have happened, by name.
+/// Event counts, by name.
 pub type Counts = BTreeMap<String, u64>;
 
-/// The parts of a run, in order.
+/// The stages of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Faults,
@@ -30,7 +30,7 @@ pub(crate) enum Stage {
     Over,
 }
 
-/// Results that outlast a run.
+/// Results that outlive a run.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) violation: Option<String>,
@@ -73,9 +73,9 @@ impl World {
         Arc::new(Self { plan, state, findings, published: Signal::new(), staged: Signal::new() })
     }
 
-    /// Reads or changes the shared state, without giving up the thread's turn.
+    /// Accesses the shared state without yielding to another thread.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
-        work(&mut self.state.try_lock().expect("no thread waits while it has the state"))
+        work(&mut self.state.try_lock().expect("no thread yields while holding the state lock"))
     }
 
     pub(crate) fn spawn(
@@ -96,7 +96,7 @@ impl World {
         self.staged.notify();
     }
 
-    /// Waits for some time, unless the run is or gets past `stage`; returns whether it has not.
+    /// Sleeps for `time`, or until the run is past `stage`. Returns false if it is past `stage`.
     pub(crate) fn pause_in(&self, stage: Stage, time: Duration) -> bool {
         let until = now() + time;
         while self.stage() <= stage && self.staged.wait(until.saturating_sub(now())) {}
@@ -141,7 +141,7 @@ impl World {
         (1..=self.plan.brokers).map(NodeId).collect()
     }
 
-    /// The broker with this id, if it has opened its directories and does not shut down.
+    /// The broker with this id, if it has opened its directories and is not shutting down.
     pub(crate) fn broker(&self, id: NodeId) -> Option<Arc<Broker>> {
         self.with(|state| state.host(id).process.as_deref().and_then(Process::broker))
     }
@@ -150,7 +150,7 @@ impl World {
         self.control(|controller| controller.handle(request))
     }
 
-    /// Calls the controller, and publishes what it has decided.
+    /// Calls the controller and publishes the resulting metadata.
     pub(crate) fn control<T>(&self, call: impl FnOnce(&mut ActiveController) -> T) -> T {
         self.with(|State { controller, history, .. }| {
             let before = controller.image.clone();

@@ -1,6 +1,6 @@
-//! Signals to other processes, and processes that end with their parent.
+//! Sends signals to other processes, and ties a process's lifetime to its parent.
 //!
-//! It starts no processes, and signals only the process that it is given.
+//! This module starts no processes, and signals only the process that it is given.
 
 use std::io;
 
@@ -10,9 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// End in a controlled way (SIGTERM).
+    /// Terminate gracefully (SIGTERM).
     Terminate,
-    /// End at once (SIGKILL).
+    /// Terminate immediately (SIGKILL).
     Kill,
     /// Stop until continued (SIGSTOP).
     Pause,
@@ -25,7 +25,7 @@ pub enum Notice {
 /// # Errors
 /// There is no such process, or it belongs to another user.
 pub fn notify(pid: u32, notice: Notice) -> io::Result<()> {
-    // Zero and negative numbers mean groups of processes, which is never intended here.
+    // Zero and negative pids address process groups, which is never intended here.
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     let signal = match notice {
@@ -37,17 +37,17 @@ pub fn notify(pid: u32, notice: Notice) -> io::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// Makes the kernel kill this process when the thread that started it ends. `parent` is the process of that thread. If
-/// it has ended already, this is an error, because the kernel would not kill this process any more.
+/// Makes the kernel kill this process when the thread that started it exits. `parent` is the pid of that thread's
+/// process. It is an error if the parent has already exited, because the kernel would then never kill this process.
 ///
 /// # Errors
-/// The parent is another process, or this system cannot do it.
+/// `parent` is not this process's parent, or the operating system does not support this.
 pub fn end_with_parent(parent: u32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     let now = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get());
     if now.and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {
-        return Err(io::Error::other(format!("process {parent} has ended")));
+        return Err(io::Error::other(format!("parent process {parent} has exited")));
     }
     if cfg!(target_os = "linux") { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
 }

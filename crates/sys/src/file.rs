@@ -1,4 +1,4 @@
-//! Files: vectored writes, and sending without a copy.
+//! File I/O: vectored writes and zero-copy sends.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -10,10 +10,10 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
-// Maximum number of slices that one call takes (`IOV_MAX` of Linux).
+// Maximum number of slices per system call (Linux's `IOV_MAX`).
 const SLICES_MAX: usize = 1024;
 
-/// Flag that only Linux has.
+/// `O_NOATIME` and, below, `O_DIRECT` exist only on Linux.
 #[cfg(target_os = "linux")]
 const NO_READ_TIMES: OFlags = OFlags::NOATIME;
 #[cfg(target_os = "linux")]
@@ -23,20 +23,20 @@ const NO_READ_TIMES: OFlags = OFlags::empty();
 #[cfg(not(target_os = "linux"))]
 const PAST_CACHE: OFlags = OFlags::empty();
 
-/// Opens a file such that reads do not update its access time. Otherwise the first read after each write would change
-/// the file's metadata, which nothing here needs. The system allows this to the file's owner.
+/// Opens a file so that reads do not update its access time. Otherwise the first read after each write would needlessly
+/// update the file's metadata. Only the file's owner is allowed this; others get a regular open.
 ///
 /// # Errors
-/// As `open`.
+/// Same as `open`.
 pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     open_if_allowed(options, NO_READ_TIMES, path)
 }
 
-/// Opens a file that is written in whole blocks of 4 KiB from aligned memory. If the file system supports it, the disk
-/// reads directly from that memory, without a copy in the page cache.
+/// Opens a file for writing whole 4 KiB blocks from aligned memory. Uses direct I/O, which bypasses the page cache, if
+/// the file system supports it.
 ///
 /// # Errors
-/// As `open`.
+/// Same as `open`.
 pub fn open_for_blocks(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     open_if_allowed(options, PAST_CACHE, path)
 }
@@ -51,12 +51,12 @@ fn open_if_allowed(options: &mut OpenOptions, flags: OFlags, path: &Path) -> io:
     }
 }
 
-/// Writes all `parts`, one after the other, from `position` on, with as few calls as possible.
+/// Writes all `parts` consecutively, starting at `position`, with as few system calls as possible.
 ///
 /// # Errors
-/// As `pwritev`. Part of the data may have been written.
+/// Same as `pwritev`. Part of the data may have been written.
 pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Result<()> {
-    // Most writes are the head and the body of one batch.
+    // Most writes consist of the header and body of one batch.
     let mut slices: SmallVec<[IoSlice<'_>; 2]> =
         parts.iter().filter(|part| !part.is_empty()).map(|part| IoSlice::new(part)).collect();
     let mut rest = slices.as_mut_slice();
@@ -77,7 +77,7 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
     Ok(())
 }
 
-/// Switches a file's writes to the page cache; false if they use it already.
+/// Turns off direct I/O for a file; returns false if it was already off.
 fn uses_cache_from_now(file: &File) -> io::Result<bool> {
     let flags = fcntl_getfl(file)?;
     let past_cache = !PAST_CACHE.is_empty() && flags.contains(PAST_CACHE);
@@ -87,11 +87,11 @@ fn uses_cache_from_now(file: &File) -> io::Result<bool> {
     Ok(past_cache)
 }
 
-/// Sends up to `len` bytes of `file` from `position` on to `out` (a socket) without copying them through this process.
-/// Returns how many were sent; 0 means that the file has ended.
+/// Sends up to `len` bytes of `file`, starting at `position`, to the socket `out` without copying them through this
+/// process. Returns the number of bytes sent; 0 means end of file.
 ///
 /// # Errors
-/// As `sendfile`; `WouldBlock` if a non-blocking socket is full.
+/// Same as `sendfile`; `WouldBlock` if a non-blocking socket is full.
 pub fn sendfile(out: impl AsFd, file: &File, position: u64, len: usize) -> io::Result<usize> {
     let mut at = position;
     loop {
@@ -102,10 +102,10 @@ pub fn sendfile(out: impl AsFd, file: &File, position: u64, len: usize) -> io::R
     }
 }
 
-/// Guesses whether the range of the file is in the page cache, by its first, middle and last byte, so that sending it
-/// does not wait for the disk.
+/// Estimates whether a file range is in the page cache, so that sending it will not block on the disk. Probes the
+/// first, middle and last byte.
 ///
-/// If the file system cannot tell, the result is `true`, and the caller behaves as if the range were cached.
+/// Returns `true` if the file system does not support the probe, so that the caller treats the range as cached.
 pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
     let Some(last) = u64::try_from(len).ok().and_then(|len| len.checked_sub(1)) else {
         return true;
@@ -120,12 +120,12 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
     })
 }
 
-/// Waits until the range of the file is in the page cache, without copying it.
+/// Loads a file range into the page cache and waits for it, without copying the data.
 ///
 /// # Errors
-/// The disk failed.
+/// Reading from the disk failed.
 pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
-    // Unlike advice, this waits, and lets the kernel read ahead in large pages.
+    // Unlike `fadvise`, this blocks, and lets the kernel read ahead in large pages.
     let (nowhere, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
     while done < len {
         match sendfile(&nowhere, file, position + done as u64, len - done)? {
@@ -136,7 +136,7 @@ pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this user may write to a path. This is only asked, nothing is written.
+/// Whether this user may write to a path. Only checks the permission; nothing is written.
 pub fn is_writable(path: &Path) -> bool {
     rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()
 }

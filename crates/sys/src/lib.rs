@@ -1,10 +1,10 @@
-//! Functions of Linux that Ottla needs and the standard library lacks, with safe interfaces.
+//! Safe interfaces to the Linux features that Ottla needs and the standard library lacks.
 //!
-//! Everything that depends on the operating system is in this crate, with a simple fallback for others, so that no
-//! other crate has a `cfg`. Rustix wraps the system calls; unsafe code is only in `memory.rs`, `map.rs`, `lock.rs`
-//! and `gss/`, with a reason at each call.
+//! All OS-specific code is in this crate, with simple fallbacks for other systems, so that no other crate needs a
+//! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `map.rs`, `lock.rs` and `gss/`, with
+//! a justification at each call.
 //!
-//! What this crate is not: it decides nothing, and its only state is the addresses of mapped files and, in a
+//! What this crate is not: it contains no policy, and its only state is the addresses of mapped files and, in a
 //! simulation, the scheduler.
 
 #![doc = include_str!("../README.md")]

@@ -1,11 +1,11 @@
-//! Locks a directory against other processes, Java's included, and against a second opening in this process.
+//! Locks a directory against other processes, including Java ones, and against being opened twice in this process.
 //!
 //! Only one kind of lock is used, because NFS turns `flock` into a record lock, which would then conflict with a second
 //! lock of the same process.
 
 #![allow(
     unsafe_code,
-    reason = "rustix has no locks of open file descriptions; the argument stands at the call"
+    reason = "rustix has no open file description locks; each call has a SAFETY comment"
 )]
 
 use std::fs::File;
@@ -14,17 +14,17 @@ use std::io;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
-/// Locks a file against other processes, Java's `FileLock` included, and against another opening of it in this process.
-/// The lock is released when the file is closed.
+/// Locks a file against other processes, including Java's `FileLock`, and against another open of the file in this
+/// process. The lock is released when the file is closed.
 ///
-/// The file must be open for writing. Returns whether the lock was free.
+/// The file must be open for writing. Returns whether the lock was acquired.
 ///
 /// # Errors
-/// Any failure other than that another opening holds it; `ENOLCK` if the file system has no locks.
+/// Any failure other than the lock being held elsewhere; `ENOLCK` if the file system does not support locks.
 pub fn lock_exclusive(file: &File) -> io::Result<bool> {
     let taken = match lock_description(file) {
-        // Linux before 3.15, gVisor and other systems do not have these locks. They need two kinds: a record lock
-        // against Java, which does not conflict with this process's own, and `flock` against those.
+        // Linux before 3.15, gVisor and other systems lack OFD locks. They need two locks: a record lock to exclude
+        // Java, and `flock` to exclude this process, whose own record locks never conflict.
         Err(Errno::INVAL | Errno::NOSYS) => {
             rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive).and_then(|()| {
                 rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive)
@@ -39,19 +39,20 @@ pub fn lock_exclusive(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Locks the whole file with a record lock that belongs to this opening and not to the process: `F_OFD_SETLK`.
+/// Locks the whole file with an OFD lock (`F_OFD_SETLK`): a record lock owned by the open file description, not by the
+/// process.
 #[cfg(target_os = "linux")]
 #[allow(clippy::cast_possible_truncation, reason = "both constants are below 2")]
 fn lock_description(file: &File) -> Result<(), Errno> {
     use std::os::fd::AsRawFd as _;
 
-    // SAFETY: a struct of integers, for which zeros are valid. They mean the whole file and no process id, as these
-    // locks require.
+    // SAFETY: all zeros is a valid value for this struct of integers. It selects the whole file and pid 0, as OFD locks
+    // require.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     lock.l_type = libc::F_WRLCK as libc::c_short;
     lock.l_whence = libc::SEEK_SET as libc::c_short;
-    // SAFETY: the descriptor is open as long as `file` is borrowed, and the call reads one `flock` behind the pointer,
-    // which lives until it returns.
+    // SAFETY: the descriptor stays open while `file` is borrowed, and the call reads one `flock` through the pointer,
+    // which outlives the call.
     let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) };
     match result {
         -1 => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO)),
@@ -75,7 +76,7 @@ mod tests {
         let (first, second) = (open(), open());
         assert!(lock_exclusive(&first).unwrap());
         assert!(!lock_exclusive(&second).unwrap());
-        // A lock like that of Java's FileChannel. It conflicts with a lock of an opening, even in the same process.
+        // The kind of lock that Java's FileChannel takes. It conflicts with an OFD lock, even in the same process.
         let as_java = || {
             let file = open();
             rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map(|()| file)
@@ -85,7 +86,7 @@ mod tests {
         let java = as_java().unwrap();
         assert!(!lock_exclusive(&second).unwrap());
         drop(java);
-        // Only one kind is used: over NFS a second one would conflict with the first.
+        // Only one kind of lock is held: over NFS a second kind would conflict with the first.
         assert!(lock_exclusive(&second).unwrap());
         assert!(rustix::fs::flock(open(), FlockOperation::NonBlockingLockExclusive).is_ok());
         std::fs::remove_file(&path).unwrap();

@@ -1,12 +1,15 @@
-//! Maps files into memory for reading. A file that is truncated while it is mapped does not end the process.
+//! Read-only memory-mapped files. Truncating a file while it is mapped does not crash the process.
 //!
-//! The kernel sends the signal SIGBUS, which ends a process, for a read behind the end of a mapped file and for one on
-//! which the disk fails. Here a signal handler puts zeros in place of the page instead, so callers must treat the
-//! content as a hint. Signals that do not concern these mappings go to the earlier handler.
+//! The kernel raises SIGBUS, which is normally fatal, for a read past the end of a mapped file or one that hits a disk
+//! error. Here a signal handler replaces the page with zeros instead, so callers must treat the content as a hint.
+//! Signals for other addresses are forwarded to the previous handler.
 //!
 //! Not for writing, and not for content that must be correct.
 
-#![allow(unsafe_code, reason = "a mapping and a signal handler; the arguments stand at the calls")]
+#![allow(
+    unsafe_code,
+    reason = "memory mapping and a signal handler; each call has a SAFETY comment"
+)]
 
 use std::fs::File;
 use std::io;
@@ -14,7 +17,7 @@ use std::io;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 use self::linux::Mapping;
 
-/// A mapped file. Parts that the file has lost since read as zeros.
+/// A memory-mapped file. Parts that were truncated after mapping read as zeros.
 #[derive(Debug)]
 pub struct MappedFile {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -24,11 +27,11 @@ pub struct MappedFile {
 }
 
 impl MappedFile {
-    /// Maps the first `len` bytes of a file. `None` if the length is zero, too many files are mapped already
-    /// ([`MappedFile::MOST`]), or the system cannot map files. Then the caller reads the file instead.
+    /// Maps the first `len` bytes of a file. Returns `None` if the length is zero, too many files are already mapped
+    /// ([`MappedFile::MOST`]), or the platform is not supported; the caller should then read the file instead.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A system call failed.
     pub fn map(file: &File, len: usize) -> io::Result<Option<Self>> {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         return Ok(Mapping::new(file, len)?.map(|mapping| Self { mapping }));
@@ -39,11 +42,11 @@ impl MappedFile {
         }
     }
 
-    /// Files that may be mapped at the same time in this process; the kernel allows 65,530 mappings.
+    /// Maximum number of files that this process may map at a time; the kernel allows 65,530 mappings.
     pub const MOST: usize = 8192;
 
     /// Number of mapped bytes.
-    #[allow(clippy::len_without_is_empty, reason = "nothing empty is mapped")]
+    #[allow(clippy::len_without_is_empty, reason = "a mapping is never empty")]
     #[inline]
     pub fn len(&self) -> usize {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -52,9 +55,12 @@ impl MappedFile {
         match self.nothing {}
     }
 
-    /// Copies the bytes at an offset; false, without a copy, if they are not all mapped.
+    /// Copies the bytes at offset `at` into `out`. Returns false and copies nothing if the range is not fully mapped.
     #[must_use]
-    #[allow(clippy::inline_always, reason = "a search calls it a dozen times for a few bytes each")]
+    #[allow(
+        clippy::inline_always,
+        reason = "a binary search calls this a dozen times for a few bytes each"
+    )]
     #[inline(always)]
     pub fn copy_to(&self, at: usize, out: &mut [u8]) -> bool {
         let inside = at.checked_add(out.len()).is_some_and(|end| end <= self.len());
@@ -81,7 +87,7 @@ mod linux {
 
     use super::{MappedFile, WORD};
 
-    /// A mapped file that the signal handler knows.
+    /// A mapping that is registered with the signal handler.
     #[derive(Debug)]
     pub(super) struct Mapping {
         map: MmapRaw,
@@ -103,7 +109,7 @@ mod linux {
                 }
             };
             let start = map.as_ptr().addr();
-            // Up to the end of the last page, because reads there behind the end of the file are harmless too.
+            // Register up to the end of the last page, because reads there past the end of the file are harmless too.
             range(slot).end.store(start + len.next_multiple_of(page_size()), Ordering::Relaxed);
             range(slot).start.store(start, Ordering::Release);
             Ok(Some(Self { map, slot }))
@@ -114,16 +120,13 @@ mod linux {
             self.map.len()
         }
 
-        /// The caller has compared the offset with the length.
+        /// The caller must have checked the bounds.
         #[allow(
             clippy::inline_always,
-            reason = "a search calls it a dozen times for a few bytes each"
+            reason = "a binary search calls this a dozen times for a few bytes each"
         )]
         #[inline(always)]
-        #[expect(
-            clippy::host_endian_bytes,
-            reason = "the bytes stay in the order in which they lie"
-        )]
+        #[expect(clippy::host_endian_bytes, reason = "the bytes are copied in memory order")]
         pub(super) fn copy_to(&self, at: usize, out: &mut [u8]) {
             let mut words = at.next_multiple_of(WORD)..;
             let (before, rest) = out.split_at_mut((words.start - at).min(out.len()));
@@ -142,8 +145,8 @@ mod linux {
 
         #[inline]
         fn byte(&self, at: usize) -> u8 {
-            assert!(at < self.map.len(), "a byte of the mapping");
-            // SAFETY: as for a word.
+            assert!(at < self.map.len(), "byte is outside the mapping");
+            // SAFETY: as in `word`.
             unsafe { self.map.as_ptr().add(at).read_volatile() }
         }
 
@@ -151,24 +154,24 @@ mod linux {
         fn word(&self, at: usize) -> u32 {
             assert!(
                 at + WORD <= self.map.len() && at.is_multiple_of(WORD),
-                "a word of the mapping"
+                "word is unaligned or outside the mapping"
             );
-            // SAFETY: the word lies inside of the mapping, which lives as long as `self`, and is aligned because the
-            // mapping begins with a page. Another process may write to the file meanwhile, so the read is
-            // volatile and no reference is made: what is read may be old, new or both, and any bits are
-            // a `u32`. If the page is gone, the handler of SIGBUS puts zeros there and the read goes on.
+            // SAFETY: the word is inside the mapping, which lives as long as `self`, and is aligned because the mapping
+            // is page-aligned. Another process may write to the file concurrently, so the read is volatile and no
+            // reference is created: the value may be old, new or torn, and any bit pattern is a valid `u32`. If the
+            // page is gone, the SIGBUS handler maps zeros there and the read is retried.
             unsafe { self.map.as_ptr().add(at).cast::<u32>().read_volatile() }
         }
     }
 
     impl Drop for Mapping {
         fn drop(&mut self) {
-            // Before the system may reuse the addresses.
+            // Unregister before unmapping, after which the system may reuse the addresses.
             give_back(self.slot);
         }
     }
 
-    /// Address range of a mapping; a start of 0 means none.
+    /// The address range of a mapping; a start of 0 marks an unused slot.
     struct Range {
         start: AtomicUsize,
         end: AtomicUsize,
@@ -179,10 +182,10 @@ mod linux {
             MappedFile::MOST];
 
     fn range(slot: usize) -> &'static Range {
-        RANGES.get(slot).expect("a slot is a place in the table")
+        RANGES.get(slot).expect("slot is within the table")
     }
 
-    /// Free slots: those that were returned, and all from `unused` on.
+    /// The free slots: the released ones, and all slots from `next_unused` on.
     struct Free {
         given_back: Vec<usize>,
         unused: usize,
@@ -218,7 +221,7 @@ mod linux {
         rustix::param::page_size()
     }
 
-    /// The earlier handler of SIGBUS.
+    /// The previous SIGBUS handler.
     static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 
     /// Installs the handler, once.
@@ -231,9 +234,9 @@ mod linux {
         let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) =
             on_bus_error;
         let mut before = MaybeUninit::<libc::sigaction>::uninit();
-        // SAFETY: both pointers are to values of this frame. The first call writes `before` if it succeeds, and
-        // it is read only then. The new action is zeroed, which is valid for its fields, and then filled in.
-        // The handler calls only what a handler may call, on the alternative stack if the thread has one.
+        // SAFETY: both pointers refer to locals. The first call initializes `previous` on success, and it is read only
+        // then. The new action is zeroed, which is valid for its fields, and then filled in. The handler makes only
+        // async-signal-safe calls, on the alternate stack if the thread has one.
         unsafe {
             if libc::sigaction(libc::SIGBUS, ptr::null(), before.as_mut_ptr()) != 0 {
                 return Err(io::Error::last_os_error());
@@ -255,7 +258,7 @@ mod linux {
         info: *mut libc::siginfo_t,
         context: *mut libc::c_void,
     ) {
-        // SAFETY: the kernel gives a handler with SA_SIGINFO a valid `info`, and for SIGBUS it has an address.
+        // SAFETY: the kernel passes a valid `info` to an SA_SIGINFO handler, and for SIGBUS it contains an address.
         let address = unsafe { (*info).si_addr() }.addr();
         if is_mapped(address) && put_zeros(address) {
             return;
@@ -263,13 +266,13 @@ mod linux {
         pass_on(signal, info, context);
     }
 
-    /// Puts a page of zeros in place of a mapped page that the file has lost.
+    /// Replaces a mapped page that can no longer be read with a page of zeros.
     fn put_zeros(address: usize) -> bool {
         let page = address - address % page_size();
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
-        // SAFETY: the page belongs to a mapping of this module that the interrupted thread is reading, so it is neither
-        // unmapped nor used for anything else, and it holds no value that Rust knows of. mmap is a system call without
-        // state of its own, and the error number is restored for the interrupted code.
+        // SAFETY: the page belongs to one of this module's mappings that the interrupted thread is reading, so it is
+        // neither unmapped nor used for anything else, and it holds no Rust value. mmap is a plain system call without
+        // user-space state, and errno is restored for the interrupted code.
         unsafe {
             let errno = *libc::__errno_location();
             let page = ptr::without_provenance_mut(page);
@@ -279,12 +282,13 @@ mod linux {
         }
     }
 
-    /// Calls the earlier handler, or restores the default.
+    /// Calls the previous handler, or restores the default action.
     fn pass_on(signal: libc::c_int, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
         let before = BEFORE.get();
         let handler = before.map_or(libc::SIG_DFL, |before| before.sa_sigaction);
-        // SAFETY: `handler` is what the kernel said it would call, with the arguments that it would call it with. With
-        // no handler the default is restored, and the instruction that failed fails again and ends the process.
+        // SAFETY: `handler` is the function that was registered with the kernel, and gets the arguments that the kernel
+        // would pass. Without a handler the default action is restored, so the faulting instruction faults again and
+        // kills the process.
         unsafe {
             match (handler, before) {
                 (libc::SIG_DFL | libc::SIG_IGN, _) | (_, None) => {
@@ -341,7 +345,7 @@ mod tests {
                 assert!(!inside || content.get(at..at + len) == Some(&out), "{at}, {len}");
             }
         }
-        assert!(!map.copy_to(usize::MAX - 3, &mut [0; 4]), "an address that wraps");
+        assert!(!map.copy_to(usize::MAX - 3, &mut [0; 4]), "an offset that overflows");
         assert!(MappedFile::map(&file, 0).unwrap().is_none());
         std::fs::remove_file(path).unwrap();
     }
@@ -353,7 +357,7 @@ mod tests {
         file.set_len(5_000).unwrap();
         assert_eq!(at(&map, 4_000), Some([7; 4]));
         assert_eq!(at(&map, 16_384), Some([0; 4]), "this read raised SIGBUS");
-        // From several threads at once, each time with a page that the file has lost.
+        // Read truncated pages from several threads at once.
         std::thread::scope(|scope| {
             for place in [8_192, 12_288, 8_196, 12_292] {
                 let map = &map;

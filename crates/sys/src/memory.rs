@@ -1,19 +1,19 @@
-//! How much memory this process may use, and how the allocator returns free memory to the system.
+//! This process's memory limit, and returning free memory to the operating system.
 
-#![allow(unsafe_code, reason = "malloc_trim has no safe wrapper; the argument stands at the call")]
+#![allow(unsafe_code, reason = "malloc_trim has no safe wrapper; the call has a SAFETY comment")]
 
-/// Returns free pages of the allocator to the system, where that is possible. glibc keeps freed memory below an
-/// allocation that is still in use, which is much after the metadata is loaded. It takes milliseconds for each 100 MB;
-/// with other allocators it does nothing.
+/// Returns the allocator's free pages to the operating system where possible. glibc retains freed memory below a live
+/// allocation, which is a lot after the metadata is loaded. Takes milliseconds per 100 MB; does nothing with other
+/// allocators.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: the call takes no pointer, locks each arena itself (malloc_trim(3): MT-Safe), and
-    // touches free pages alone.
+    // SAFETY: the call takes no pointer, locks each arena itself (malloc_trim(3): MT-Safe), and touches only free
+    // pages.
     let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// How many bytes of memory this process may use: the machine's memory or the lowest limit of its control groups
-/// (version 1 or 2, as containers set them). `None` if neither is known.
+/// This process's memory limit in bytes: the lowest of the machine's memory and its cgroup limits (v1 or v2, as set by
+/// containers). `None` if neither is known.
 pub fn memory_max() -> Option<u64> {
     least(|path| std::fs::read_to_string(path).ok())
 }
@@ -25,7 +25,7 @@ fn least(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
     });
     let groups = read("/proc/self/cgroup").unwrap_or_default();
     let limits = groups.lines().flat_map(|line| {
-        // Each line has a number, the controllers and the path of the group.
+        // Each line has a hierarchy id, the controllers and the cgroup path.
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, group) = (fields.next().unwrap_or("-"), fields.next().unwrap_or("/"));
         let (root, file) = match controllers {
@@ -35,7 +35,7 @@ fn least(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
             }
             _ => return Vec::new(),
         };
-        // The limits of the parent groups hold too; in a container they may not be visible.
+        // The limits of parent cgroups apply too; in a container they may not be visible.
         let around = std::path::Path::new(group).ancestors();
         let files = around.map(|group| {
             let group = group.to_string_lossy();

@@ -1,25 +1,25 @@
-//! Finds the process that listens on a TCP port of this machine, or has a connection, in Linux's `/proc`.
+//! Uses Linux's `/proc` to find the process that listens on a local TCP port or owns a connection.
 //!
-//! It does not connect to anything, and sees only what this user may see.
+//! This module opens no connections, and sees only what the current user is permitted to see.
 
 use std::fs;
 use std::io;
 use std::net::SocketAddrV4;
 
-/// A listening socket.
+/// The owner of a listening socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PortHolder {
-    /// Id of its user.
+    /// The owner's user id.
     pub user: u32,
-    /// Its process id and process name; `None` if this user may not see them.
+    /// The process id and name; `None` if the current user is not permitted to see them.
     pub process: Option<(u32, String)>,
 }
 
-/// Finds the listener on a TCP port of this machine, on any of its addresses.
+/// Finds the owner of the socket that listens on a TCP port, on any local address.
 ///
 /// # Errors
-/// There is no `/proc`, as outside Linux.
+/// `/proc` is not available, as on systems other than Linux.
 pub fn port_holder(port: u16) -> io::Result<Option<PortHolder>> {
     let ipv4 = fs::read_to_string("/proc/net/tcp")?;
     // This file is missing on a machine without IPv6.
@@ -29,22 +29,23 @@ pub fn port_holder(port: u16) -> io::Result<Option<PortHolder>> {
     Ok(found.map(holder))
 }
 
-/// The owner of the near end of a connection.
+/// The owner of the local end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NearEnd {
     /// One of the given processes.
     Of(u32),
     /// Another process.
     Foreign,
-    /// The kernel's list does not contain the connection: it has ended, or the list changed while it was read.
+    /// The kernel's socket table does not contain the connection: it was closed, or the table changed while it was
+    /// read.
     Unlisted,
 }
 
-/// Finds which of the given processes has the near end of a TCP connection. The far end must be given too, because
-/// connections to different addresses may share a local port.
+/// Finds which of the given processes owns the local (`near`) end of a TCP connection. The remote (`far`) address is
+/// needed too, because connections to different addresses may share a local port.
 ///
 /// # Errors
-/// There is no `/proc`, as outside Linux.
+/// `/proc` is not available, as on systems other than Linux.
 pub fn connected_process(
     near: SocketAddrV4,
     far: SocketAddrV4,
@@ -66,7 +67,7 @@ pub fn connected_process(
     Ok(holder.map_or(NearEnd::Foreign, NearEnd::Of))
 }
 
-/// User and inode of a line of `/proc/net/tcp`, if it is a socket that listens on this port.
+/// Parses the user id and inode from a line of `/proc/net/tcp`, if it describes a socket that listens on this port.
 fn listening(line: &str, port: u16) -> Option<(u32, u64)> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (_, local_port) = fields.get(1)?.rsplit_once(':')?;
@@ -74,10 +75,10 @@ fn listening(line: &str, port: u16) -> Option<(u32, u64)> {
     is_it.then_some((fields.get(7)?.parse().ok()?, fields.get(9)?.parse().ok()?))
 }
 
-/// State of a listening socket in the kernel's list.
+/// The state code of a listening socket in the kernel's socket table.
 const LISTEN: &str = "0A";
 
-/// Whether a process has this socket open, as far as this user may see it.
+/// Whether a process has this socket open, as far as the current user can see.
 fn holds(pid: u32, inode: u64) -> bool {
     let wanted = format!("socket:[{inode}]");
     let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();

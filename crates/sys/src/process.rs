@@ -1,41 +1,41 @@
-//! Resources that processes use, from Linux's `/proc`.
+//! Process resource usage, from Linux's `/proc`.
 
 use std::io;
 use std::time::Duration;
 
-/// Resources that this process uses.
+/// The resource usage of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProcessUsage {
-    /// CPU time in user and kernel mode since the start.
+    /// CPU time in user and kernel mode since the process started.
     pub cpu: Duration,
     /// Resident memory, in bytes.
     pub resident_bytes: u64,
     /// Virtual memory, in bytes.
     pub virtual_bytes: u64,
-    /// Threads.
+    /// Number of threads.
     pub threads: u64,
     /// Open file descriptors.
     pub open_files: u64,
-    /// Maximum number of file descriptors that may be open; `None` is no limit.
+    /// The open file descriptor limit; `None` if unlimited.
     pub open_files_max: Option<u64>,
     /// Bytes that this process caused to be read from disks.
     pub disk_read_bytes: u64,
     /// Bytes that this process caused to be written to disks.
     pub disk_written_bytes: u64,
-    /// When this process started, since 1970.
+    /// The start time of this process, since the Unix epoch.
     pub started: Duration,
 }
 
-/// Reads the resources of this process.
+/// Reads the resource usage of this process.
 ///
 /// # Errors
-/// There is no `/proc`, as outside Linux.
+/// `/proc` is not available, as on systems other than Linux.
 pub fn process_usage() -> io::Result<ProcessUsage> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let mut usage = parse_stat(&stat).ok_or_else(|| io::Error::other("/proc/self/stat"))?;
     let open = std::fs::read_dir("/proc/self/fd")?.count();
-    // Listing the files opens one itself.
+    // Listing the directory uses one descriptor itself.
     usage.open_files = u64::try_from(open.saturating_sub(1)).unwrap_or(u64::MAX);
     usage.open_files_max = open_files_max();
     // Some containers hide this file from their processes.
@@ -52,26 +52,27 @@ pub fn process_usage() -> io::Result<ProcessUsage> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenFiles {
-    /// Open files; `None` if this user may not see them.
+    /// Number of open files; `None` if the current user is not permitted to see them.
     pub open: Option<u64>,
-    /// Maximum number of files that may be open; `None` is no limit.
+    /// The open file limit; `None` if unlimited.
     pub max: Option<u64>,
 }
 
 /// Reads the number of open files of any process on this machine.
 ///
 /// # Errors
-/// There is no such process, or no `/proc`.
+/// The process does not exist, or `/proc` is not available.
 pub fn open_files(pid: u32) -> io::Result<OpenFiles> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits"))?;
     let max = line_of_words(&limits, "Max open files");
-    let max = max.ok_or_else(|| io::Error::other("its limits have no line for open files"))?;
+    let max = max
+        .ok_or_else(|| io::Error::other("the process's limits file has no entry for open files"))?;
     let entries = std::fs::read_dir(format!("/proc/{pid}/fd"));
     let open = entries.ok().and_then(|entries| u64::try_from(entries.count()).ok());
     Ok(OpenFiles { open, max: max.parse().ok() })
 }
 
-/// Maximum number of files that this process may open; `None` is no limit.
+/// This process's open file limit; `None` if unlimited.
 pub fn open_files_max() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
@@ -86,11 +87,11 @@ pub fn is_near_open_files_max(open: impl std::os::fd::AsFd, headroom: impl Fn(u6
     !next.is_ok_and(|next| u64::from(next) + headroom(limit) < limit)
 }
 
-/// Raises this process's limit of open files to the highest value that the system allows without privileges, as a JVM
-/// does. Returns the new limit; `None` is no limit.
+/// Raises this process's soft open file limit to the hard limit, as a JVM does. Returns the new limit; `None` if
+/// unlimited.
 ///
 /// # Errors
-/// The system refuses.
+/// `setrlimit` failed.
 pub fn raise_open_files_max() -> io::Result<Option<u64>> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -100,17 +101,17 @@ pub fn raise_open_files_max() -> io::Result<Option<u64>> {
     Ok(maximum)
 }
 
-/// The first word after some others at the start of a line.
+/// The first word after `prefix` on the line that starts with it.
 fn line_of_words<'a>(text: &'a str, words: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(words)?.split_ascii_whitespace().next())
 }
 
-/// The number after a word at the start of a line.
+/// The number after `prefix` on the line that starts with it.
 fn line_of(text: &str, word: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(word)?.trim().parse().ok())
 }
 
-// Fields are numbered as in proc(5); the name, field 2, may itself hold spaces and brackets.
+// Fields are numbered as in proc(5); the name, field 2, may itself contain spaces and parentheses.
 fn parse_stat(stat: &str) -> Option<ProcessUsage> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
@@ -122,7 +123,7 @@ fn parse_stat(stat: &str) -> Option<ProcessUsage> {
         resident_bytes: field(24)?.saturating_mul(page),
         virtual_bytes: field(23)?,
         threads: field(20)?,
-        // Since the system's start, which is added later.
+        // Relative to boot; the caller adds the boot time.
         started: Duration::from_secs(1).mul_f64(per_second(field(22)?)?),
         ..ProcessUsage::default()
     })

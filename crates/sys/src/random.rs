@@ -1,9 +1,9 @@
-//! Random bytes from the system.
+//! Random bytes from the operating system.
 
 /// Returns `N` random bytes, suitable for cryptography.
 ///
 /// # Panics
-/// If the system has no random numbers, without which no id can be created.
+/// If the operating system cannot provide random bytes, without which no id can be generated.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     #[cfg(feature = "simulation")]
     if let Some(scheduler) = crate::threads::installed() {
@@ -16,7 +16,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
         match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
             Ok(more) => filled += more,
             Err(rustix::io::Errno::INTR) => {}
-            Err(error) => panic!("the system gives no random bytes: {error}"),
+            Err(error) => panic!("failed to get random bytes from the operating system: {error}"),
         }
     }
     bytes

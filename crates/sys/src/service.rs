@@ -1,13 +1,14 @@
-//! A process among the others of its machine: messages to systemd, and the programs that run.
+//! Sends notifications to systemd, and lists the running processes.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 
-/// Sends lines such as `READY=1` to the service manager, as sd_notify(3) does. Without one it does nothing.
+/// Sends lines such as `READY=1` to the service manager, like sd_notify(3). Does nothing if there is no service
+/// manager.
 ///
 /// # Errors
-/// `NOTIFY_SOCKET` names no socket that takes the message now.
+/// The socket named by `NOTIFY_SOCKET` does not exist or does not accept the message in time.
 pub fn tell_service_manager(state: &str) -> io::Result<()> {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match name.as_encoded_bytes() {
@@ -22,22 +23,22 @@ pub fn tell_service_manager(state: &str) -> io::Result<()> {
     socket.send_to_addr(state.as_bytes(), &address).map(drop)
 }
 
-/// A process of this machine.
+/// A process running on this machine.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RunningProgram {
-    /// Its id.
+    /// The process id.
     pub pid: u32,
-    /// Its command line, the program first.
+    /// The command line, starting with the program.
     pub arguments: Vec<String>,
-    /// A path to its working directory.
+    /// A path to the process's working directory.
     pub directory: PathBuf,
 }
 
-/// The processes that this one may see.
+/// Lists the processes that are visible to this process.
 ///
 /// # Errors
-/// There is no `/proc`, as outside Linux.
+/// `/proc` is not available, as on systems other than Linux.
 pub fn running_programs() -> io::Result<Vec<RunningProgram>> {
     let found = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;

@@ -4,29 +4,29 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Space of the file system that contains a path, in bytes.
+/// The size and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Total size.
     pub total: u64,
-    /// Space that this user can still use.
+    /// Space available to the current user.
     pub usable: u64,
 }
 
-/// Reads the space of the file system that contains `path`.
+/// Reads the size and free space of the file system that contains `path`.
 ///
 /// # Errors
-/// The path does not exist, or the system refuses.
+/// The path does not exist, or `statvfs` failed.
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let stat = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(DiskSpace { total: bytes(stat.f_blocks), usable: bytes(stat.f_bavail) })
 }
 
-/// As [`disk_space`], but for the superuser `usable` includes the blocks that the file system reserves for it.
+/// Like [`disk_space`], but for root, `usable` includes the blocks that the file system reserves for root.
 ///
 /// # Errors
-/// As [`disk_space`].
+/// Same as [`disk_space`].
 pub fn writable_space(path: &Path) -> io::Result<DiskSpace> {
     let stat = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
@@ -34,11 +34,11 @@ pub fn writable_space(path: &Path) -> io::Result<DiskSpace> {
     Ok(DiskSpace { total: bytes(stat.f_blocks), usable: bytes(free) })
 }
 
-/// Extends a file to `len` bytes and allocates its blocks without writing them. Returns false if the system or the file
-/// system cannot do that.
+/// Extends a file to `len` bytes and allocates its blocks without writing them. Returns false if the operating system
+/// or the file system does not support that.
 ///
 /// # Errors
-/// As `fallocate`. Some blocks may have been allocated.
+/// Same as `fallocate`. Some blocks may have been allocated.
 pub fn allocate(file: &File, len: u64) -> io::Result<bool> {
     #[cfg(target_os = "linux")]
     loop {

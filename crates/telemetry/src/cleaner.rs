@@ -1,4 +1,4 @@
-//! Metrics of the log cleaner (Kafka's `LogCleaner` and `LogCleanerManager`) and of the scrub.
+//! Metrics of the log cleaner (Kafka's `LogCleaner` and `LogCleanerManager`) and the scrubber.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{Telemetry, computed};
 
 type Figure = fn(&LastPass) -> f64;
 
-/// Registers the cleaner's gauges. As in Kafka, percentages and seconds are whole numbers.
+/// Registers the cleaner's gauges. As in Kafka, percentages and seconds are truncated to integers.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let most: [(_, Figure); 3] = [
         (&names::CLEANER_UTILIZATION, |pass| 100.0 * pass.stats.map_utilization),

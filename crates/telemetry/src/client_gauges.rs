@@ -1,4 +1,4 @@
-//! Metrics of the clients: their telemetry (KIP-714), and their software.
+//! Metrics about clients: their telemetry pushes (KIP-714) and their software.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let mut software: BTreeMap<Labels, usize> = BTreeMap::new();
         for client in s.clients.all() {
             let said = client.software().map(|(name, version)| (name.as_str(), version.as_str()));
-            // Kafka shows this for clients that do not send their software.
+            // Kafka uses these values for clients that do not report their software.
             let (name, version) = said.unwrap_or(("unknown", "unknown"));
             let labels = label::ClientSoftware {
                 name: Arc::from(name),

@@ -1,7 +1,7 @@
-//! Client telemetry (KIP-714): which metrics the clients should send, and what each has sent last.
+//! Client telemetry (KIP-714): the metrics that clients should push, and each client's latest push.
 //!
-//! Subscriptions are configs of the cluster (`kafka-client-metrics`, `kafka-configs --entity-type client-metrics`). The
-//! metrics of a client are shown at `/metrics` until it has been silent for a while. Time is passed in.
+//! Subscriptions are cluster configs (`kafka-client-metrics`, `kafka-configs --entity-type client-metrics`). A client's
+//! metrics are exposed at `/metrics` until the client has been inactive for a while. The caller supplies the time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,29 +14,29 @@ use ottla_types::{ErrorCode, MonoTime, Uuid, java_string_hash};
 use parking_lot::Mutex;
 use regex::Regex;
 
-/// How long a client is remembered at least after its last request.
+/// Minimum time a client is retained after its last request.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// How often clients push metrics and ask for subscriptions, unless a subscription sets another interval.
+/// How often clients push metrics and request subscriptions, unless a subscription sets another interval.
 const INTERVAL: Duration = Duration::from_secs(300);
 
-/// Maximum number of clients that are remembered, as in Kafka.
+/// Maximum number of cached client instances, as in Kafka.
 const CLIENTS_MAX: usize = 16_384;
 
-/// Maximum number of bytes of one push after it is decoded.
+/// Maximum decoded size of one push, in bytes.
 const PUSH_MAX: usize = 8 << 20;
 
-/// Maximum number of bytes of all clients' metrics together, not counting the last push.
+/// Maximum total size of all clients' metrics in bytes, excluding the latest push.
 const KEPT_MAX: usize = 64 << 20;
 
-/// Every metric.
+/// The prefix that matches every metric.
 const ALL: &str = "*";
 
-/// What the broker knows of clients that measure themselves.
+/// The broker's state for clients that push telemetry.
 #[derive(Debug, Default)]
 pub struct ClientMetrics {
     state: Mutex<State>,
-    /// Held while a push is decoded, one at a time: a hostile push takes a hundred times its size.
+    /// Ensures that only one push is decoded at a time: a malicious push can expand to a hundred times its size.
     reading: Mutex<()>,
 }
 
@@ -44,19 +44,19 @@ pub struct ClientMetrics {
 struct State {
     subscriptions: Subscriptions,
     clients: HashMap<Uuid, Client>,
-    /// Memory that the clients' metrics take.
+    /// Memory used by the clients' metrics.
     bytes: usize,
     counts: Counts,
 }
 
-/// Counters since the start.
+/// Counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Clients that are remembered.
+    /// Number of cached client instances.
     pub(crate) clients: usize,
-    /// Requests that were refused because they came too early.
+    /// Requests rejected for arriving too early.
     pub(crate) throttled: u64,
-    /// Pushes that were refused because the subscription had changed.
+    /// Pushes that were rejected because the subscription had changed.
     pub(crate) unknown_subscriptions: u64,
     /// Pushes that were accepted.
     pub(crate) pushes: u64,
@@ -64,7 +64,7 @@ pub(crate) struct Counts {
     pub(crate) refused: u64,
 }
 
-/// Properties of a client: names as in the patterns of `match`, and as in labels.
+/// A client's attributes, named as in `match` patterns and in labels.
 pub type About = Vec<(&'static str, String)>;
 
 #[derive(Debug)]
@@ -73,30 +73,30 @@ pub(crate) struct Client {
     seen: MonoTime,
     asked: Option<MonoTime>,
     pushed: Option<MonoTime>,
-    /// The subscription that it was last sent.
+    /// The subscription last sent to the client.
     told: Option<Wanted>,
-    /// Its last push was refused with an error after which clients ask for the subscription again at once.
+    /// Whether its last push was rejected with an error that makes clients re-request the subscription immediately.
     may_ask: bool,
     has_ended: bool,
     points: Vec<Point>,
 }
 
-/// The subscription of one client.
+/// The effective subscription of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Id that changes whenever another field does.
+    /// The subscription id, which changes whenever another field does.
     pub subscription: i32,
-    /// Prefixes of metric names; an empty list is none, `*` is all.
+    /// Metric name prefixes; an empty list selects none and `*` selects all.
     pub metrics: Vec<String>,
-    /// Interval between two pushes.
+    /// The push interval.
     pub interval: Duration,
 }
 
 impl ClientMetrics {
-    /// Handles a client's question for its subscription.
+    /// Handles a GetTelemetrySubscriptions request.
     ///
     /// # Errors
-    /// The client asked less than an interval ago, and the subscription is the same.
+    /// Fails if the client's last request was less than an interval ago and the subscription is unchanged.
     pub fn ask(
         &self,
         image: &ClusterImage,
@@ -117,10 +117,10 @@ impl ClientMetrics {
         Ok(wanted)
     }
 
-    /// Checks whether a client may push metrics now; `ends` says that this is its last push.
+    /// Checks whether a client may push metrics now; `ends` marks its final push.
     ///
     /// # Errors
-    /// The client has sent its last push already, pushes too early, or has an outdated subscription.
+    /// Fails if the client has already sent its final push, pushes too early, or has a stale subscription.
     pub fn admit(
         &self,
         image: &ClusterImage,
@@ -134,7 +134,7 @@ impl ClientMetrics {
         if std::mem::replace(&mut client.has_ended, ends) {
             return Err(ErrorCode::InvalidRequest);
         }
-        // A client may push right after it has asked, and may send its last push at any time.
+        // A client may push immediately after fetching its subscription, and may send its final push at any time.
         let early = client.pushed.is_some_and(|pushed| now.since(pushed) < wanted.interval);
         if early && client.asked <= client.pushed && !ends {
             counts.throttled += 1;
@@ -149,7 +149,7 @@ impl ClientMetrics {
         Ok(())
     }
 
-    /// Returns the error for an unsupported codec; the client may ask for the supported ones at once.
+    /// Returns the error for an unsupported codec, and lets the client request the supported codecs immediately.
     pub fn refuse_codec(&self, id: Uuid) -> ErrorCode {
         if let Some(client) = self.state.lock().clients.get_mut(&id) {
             client.may_ask = true;
@@ -157,10 +157,10 @@ impl ClientMetrics {
         ErrorCode::UnsupportedCompressionType
     }
 
-    /// Replaces the stored metrics of a client.
+    /// Replaces a client's stored metrics.
     ///
     /// # Errors
-    /// The metrics cannot be decoded, or are too large.
+    /// Fails if the metrics cannot be decoded or are too large.
     pub fn keep(&self, id: Uuid, metrics: &[u8]) -> Result<(), ErrorCode> {
         let read = {
             let _one = self.reading.lock();
@@ -193,7 +193,7 @@ impl ClientMetrics {
         render_points(format, sent)
     }
 
-    /// The counters.
+    /// The current counters.
     pub(crate) fn counts(&self) -> Counts {
         let state = self.state.lock();
         Counts { clients: state.clients.len(), ..state.counts }
@@ -221,8 +221,8 @@ impl State {
         (client, counts, wanted)
     }
 
-    /// Removes clients that have been silent for three intervals and, if there are still too many, those that have been
-    /// silent longest. Called on each request, so there is no timer.
+    /// Evicts clients that have been inactive for three intervals and, if there are still too many, the least recently
+    /// active ones. Called on each request, so no timer is needed.
     fn forget(&mut self, now: MonoTime) {
         let bytes = &mut self.bytes;
         self.clients.retain(|_, client| {
@@ -251,7 +251,7 @@ impl Client {
         Self { about, seen: now, asked, pushed, told, may_ask, has_ended, points }
     }
 
-    /// Approximate memory that it takes, in bytes.
+    /// Approximate memory usage, in bytes.
     fn size(&self) -> usize {
         let about = self.about.iter().map(|(_, value)| value.len());
         let points = self.points.iter().map(Point::size);
@@ -259,7 +259,7 @@ impl Client {
     }
 }
 
-/// The subscriptions of the cluster, compiled once after each change.
+/// The cluster's subscriptions, recompiled after each change.
 #[derive(Debug, Default)]
 struct Subscriptions {
     of: Vec<Arc<Texts>>,
@@ -311,7 +311,7 @@ impl Subscription {
         Self {
             metrics: words(configs, "metrics").map(str::to_owned).collect(),
             interval: interval.map_or(INTERVAL, Duration::from_millis),
-            // The controller has validated the patterns, so invalid ones are skipped.
+            // The controller has already validated the patterns; any invalid one is skipped.
             patterns: words(configs, "match").filter_map(parse_pattern).collect(),
         }
     }
@@ -323,17 +323,18 @@ impl Subscription {
     }
 }
 
-/// Checks that all patterns of `match` are valid regular expressions; their form was checked before.
+/// Checks that all `match` patterns are valid regular expressions; their `name=pattern` form has already been
+/// validated.
 ///
 /// # Errors
-/// A pattern is invalid.
+/// Fails if a pattern is invalid.
 pub fn check_patterns(configs: &Texts) -> Result<(), ConfigError> {
     let wrong = words(configs, "match").find(|word| parse_pattern(word).is_none());
     let illegal = |word| ConfigError::Rule(format!("Illegal client matching pattern: {word}"));
     wrong.map_or(Ok(()), |word| Err(illegal(word)))
 }
 
-/// Reads `name=pattern`; the pattern must match the whole value.
+/// Parses `name=pattern`; the pattern must match the entire value.
 fn parse_pattern(text: &str) -> Option<(String, Regex)> {
     let (name, pattern) = text.split_once('=')?;
     let pattern = Regex::new(&format!("^(?:{})$", pattern.trim())).ok()?;
@@ -415,14 +416,18 @@ mod tests {
         assert_eq!(push(id, false, 5), Ok(()));
         assert_eq!(push(id, false, 6), Err(ErrorCode::ThrottlingQuotaExceeded));
         assert_eq!(push(id + 1, false, 15), Err(ErrorCode::UnknownSubscriptionId));
-        assert_eq!(ask(&wanted, 16), Ok(id), "it was told to ask");
+        assert_eq!(ask(&wanted, 16), Ok(id), "the error permits an immediate subscription request");
         let other = image(&[("a", "metrics=a.; interval.ms=10000")]);
-        assert_ne!(ask(&other, 17).unwrap(), id, "there is news");
+        assert_ne!(ask(&other, 17).unwrap(), id, "the subscription has changed");
         assert!(ask(&other, 17).is_err());
         clients.refuse_codec(Uuid::ONE);
-        assert!(ask(&other, 17).is_ok(), "it was told to ask");
+        assert!(ask(&other, 17).is_ok(), "the error permits an immediate subscription request");
         assert_eq!(push(id, true, 18), Ok(()));
-        assert_eq!(push(id, false, 40), Err(ErrorCode::InvalidRequest), "it had ended");
+        assert_eq!(
+            push(id, false, 40),
+            Err(ErrorCode::InvalidRequest),
+            "the client has already terminated"
+        );
         let counts = clients.counts();
         assert_eq!((counts.clients, counts.throttled, counts.unknown_subscriptions), (1, 3, 1));
     }

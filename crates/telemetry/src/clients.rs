@@ -1,6 +1,7 @@
-//! The open connections: software, address, traffic, and which versions of which APIs each has used.
+//! Tracks open connections: client software, address, traffic, and the API versions each has used.
 //!
-//! These are figures only, no decision depends on them. A request usually costs one look at a bit that is already set.
+//! This is informational only; no decision depends on it. A request usually costs one read of a bit that is already
+//! set.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 /// All connections to this node.
 #[derive(Debug, Default)]
 pub struct Clients {
-    /// Keyed by the client's address and this node's.
+    /// Keyed by peer address and local address.
     open: Mutex<HashMap<(SocketAddr, SocketAddr), Arc<Client>>>,
 }
 
@@ -27,19 +28,19 @@ pub struct Clients {
 pub struct Client {
     connection: Arc<ConnectionContext>,
     since: MonoTime,
-    /// Client id of its first request.
+    /// Client id of the first request.
     id: OnceLock<Str>,
-    /// Name and version of its software, if it has sent them (KIP-511).
+    /// Client software name and version, if reported (KIP-511).
     software: OnceLock<(Str, Str)>,
-    /// A bit for each version that it has used, by API key.
+    /// A bitmask of the versions used, indexed by API key.
     used: [AtomicU32; API_KEYS],
 }
 
-/// API keys that are recorded; those of clients are all below.
+/// Number of API keys tracked; all client API keys are below this.
 const API_KEYS: usize = 96;
 
 impl Clients {
-    /// A client has connected.
+    /// Registers a new connection.
     pub fn opened(&self, connection: &Arc<ConnectionContext>, now: MonoTime) -> Arc<Client> {
         let client = Arc::new(Client {
             connection: connection.clone(),
@@ -52,17 +53,17 @@ impl Clients {
         client
     }
 
-    /// A client's connection has ended.
+    /// Removes a closed connection.
     pub fn closed(&self, client: &Client) {
         self.open.lock().remove(&client.key());
     }
 
-    /// Every connection.
+    /// All open connections.
     pub(crate) fn all(&self) -> Vec<Arc<Client>> {
         self.open.lock().values().cloned().collect()
     }
 
-    /// Every connection as JSON, the oldest first.
+    /// All open connections as JSON, oldest first.
     pub(crate) fn show(&self, now: MonoTime) -> Value {
         let mut all = self.all();
         all.sort_by_key(|client| client.since);
@@ -89,17 +90,17 @@ impl Client {
         }
     }
 
-    /// Records the client's software; only the first call counts.
+    /// Records the client's software; only the first call has an effect.
     pub fn is(&self, software: (Str, Str)) {
         let _ = self.software.set(software);
     }
 
-    /// Name and version of its software.
+    /// The client software name and version.
     pub fn software(&self) -> Option<&(Str, Str)> {
         self.software.get()
     }
 
-    /// Name of its listener.
+    /// The listener name.
     pub(crate) fn listener(&self) -> &Arc<str> {
         &self.connection.listener
     }

@@ -1,4 +1,4 @@
-//! Metrics of the controller, and of the cluster's metadata on every controller.
+//! Controller metrics, and the cluster metadata metrics that every controller reports.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{Telemetry, computed, listed};
 type Figure = fn(&Figures) -> usize;
 type Counted = fn(&Stats) -> u64;
 
-/// Registers the gauges. As in Kafka, a node that is only a broker does not have them.
+/// Registers the gauges. As in Kafka, broker-only nodes do not have them.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     if !telemetry.node.config.load().roles.controller {
         return;
@@ -61,7 +61,7 @@ fn stats(telemetry: &Telemetry) -> Stats {
     telemetry.quorum.status().controller
 }
 
-/// Whether `controller.quorum.voters` is set but ignored, because the metadata log has the voters.
+/// Whether `controller.quorum.voters` is set but ignored because the metadata log defines the voters.
 pub(super) fn ignores_voters(telemetry: &Telemetry) -> f64 {
     let kept = 0 < telemetry.quorum.kraft_version();
     truth(kept && !telemetry.node.config.load().quorum.voters.is_empty())
@@ -76,13 +76,13 @@ fn requests(telemetry: &Arc<Telemetry>) {
         computed(telemetry, definition, &[], move |s| number(counter(&stats(s))));
     }
     let registry = &telemetry.node.metrics;
-    // Registered now, so that dashboards find a zero before the first election.
+    // Register eagerly so that dashboards show zero before the first election.
     for elections in [&names::UNCLEAN_ELECTIONS, &names::ELIGIBLE_ELECTIONS] {
         let _ = registry.meter(elections, &[]);
     }
     let queued = registry.histogram(&names::CONTROLLER_QUEUE_TIME, &[]);
     let decided = registry.histogram(&names::CONTROLLER_PROCESSING_TIME, &[]);
-    // The gauges of a node are registered only once, so this cannot fail.
+    // A node's gauges are registered only once, so this cannot fail.
     let _ = telemetry.quorum.latencies().requests.set(RequestTimes { queued, decided });
     computed(telemetry, &names::CONTROLLER_IDLE, &[], idleness());
 }
@@ -92,7 +92,7 @@ fn row(broker: &BrokerRegistration, value: f64) -> Row {
     (labels.pairs().into(), vec![value])
 }
 
-/// Kafka's numbers for the state of a broker.
+/// Kafka's numeric code for a broker's registration state.
 fn registration_state(broker: &BrokerRegistration) -> f64 {
     match (broker.fenced, broker.in_controlled_shutdown) {
         (true, _) => 10.0,
@@ -101,7 +101,7 @@ fn registration_state(broker: &BrokerRegistration) -> f64 {
     }
 }
 
-/// Time since each broker's last heartbeat, at most the session timeout. Only the active controller knows it.
+/// Time since each broker's last heartbeat, capped at the session timeout. Only the active controller reports it.
 fn since_heartbeat(telemetry: &Telemetry) -> Columns {
     if !stats(telemetry).active {
         return Columns::default();

@@ -12,7 +12,7 @@ use crate::{Telemetry, computed, listed};
 
 type Chosen = fn(&Led) -> bool;
 
-/// Registers every computed gauge; called once, at the start of the node.
+/// Registers all computed gauges; called once at node startup.
 pub fn register(telemetry: &Arc<Telemetry>) {
     replicas(telemetry);
     crate::storage::register(telemetry);
@@ -27,12 +27,12 @@ pub fn register(telemetry: &Arc<Telemetry>) {
     crate::transactions::register(telemetry);
 }
 
-#[expect(clippy::cast_precision_loss, reason = "metrics are floating point numbers")]
+#[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
 pub(crate) fn number(value: u64) -> f64 {
     value as f64
 }
 
-/// 1 for yes and 0 for no.
+/// 1 for true and 0 for false.
 pub(crate) fn truth(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
@@ -80,7 +80,7 @@ fn replicas(telemetry: &Arc<Telemetry>) {
             )
         },
     );
-    // Registered now, so that dashboards find a zero before the first change.
+    // Register eagerly so that dashboards show zero before the first change.
     for changes in [&names::ISR_SHRINKS, &names::ISR_EXPANDS, &names::FAILED_ISR_UPDATES] {
         let _ = telemetry.node.metrics.meter(changes, &[]);
     }
@@ -107,7 +107,7 @@ fn replicas(telemetry: &Arc<Telemetry>) {
             s.replicas.throttles.rate(end, &s.node.config.load().replication, s.node.clock.now())
         });
     }
-    // Registered now, so that alerts find a zero.
+    // Register eagerly so that alerts see a zero.
     let _ = telemetry.node.metrics.counter(&names::LEADERS_WITH_LOSSES, &[]);
     computed(telemetry, &names::PRODUCER_IDS, &[], |s| sum(s, |figures| figures.producers));
     computed(telemetry, &names::FETCH_SESSIONS, &[], |s| count(s.server.fetch_sessions().open));
@@ -118,8 +118,8 @@ fn replicas(telemetry: &Arc<Telemetry>) {
 
 type Figure = fn(&Seen) -> f64;
 
-/// Metrics of each partition. As in Kafka, only the leader has those of its followers. The last seven have the names of
-/// a common Kafka exporter, for its users.
+/// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven use the names of a
+/// common Kafka exporter, for compatibility.
 const OF_PARTITIONS: [(&Definition, Figure); 19] = [
     (&names::LOG_SIZE, |seen| number(seen.figures.bytes)),
     (&names::LOG_START_OFFSET, |seen| number(seen.figures.log_start.0)),
@@ -156,7 +156,7 @@ fn if_leads(seen: &Seen, offset: Offset) -> f64 {
     if seen.figures.leads { number(offset.0) } else { f64::NAN }
 }
 
-/// Records that each follower on this broker lacks.
+/// The lag of each follower on this broker, in records.
 fn fetcher_lags(telemetry: &Telemetry) -> Columns {
     let row = |Seen { partition, figures, .. }: &Seen| {
         if figures.leads {
@@ -175,9 +175,8 @@ fn fetcher_lags(telemetry: &Telemetry) -> Columns {
     Overview::of(telemetry).all.iter().filter_map(row).collect()
 }
 
-/// Called before each rendering. Updates counters that are kept elsewhere. Returns the monotonic time and the time
-/// since 1970, and the overview of the partitions, which must be kept during the rendering so that it is computed only
-/// once.
+/// Called before each render to update counters that are maintained elsewhere. Returns the monotonic time, the Unix
+/// time and the partition overview, which the caller must hold during the render so that it is computed only once.
 pub(crate) fn refreshed(telemetry: &Telemetry) -> ((Duration, Duration), Arc<Overview>) {
     let registry = &telemetry.node.metrics;
     let evictions = registry.meter(&names::FETCH_SESSION_EVICTIONS, &[]);

@@ -1,4 +1,4 @@
-//! Metrics of the group coordinator.
+//! Group coordinator metrics.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     crate::queues::register(telemetry);
     computed(telemetry, &names::OFFSET_COUNT, &[], move |s| count(figures(s).offsets));
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
-    // Kafka shows NaN if there was none recently.
+    // Kafka reports NaN if there was no recent load.
     computed(telemetry, &names::COORDINATOR_LOAD_AVG, &[], move |s| {
         loads(s).map_or(f64::NAN, |(mean, _)| mean)
     });
@@ -124,7 +124,7 @@ fn figures(telemetry: &Telemetry) -> GroupFigures {
     telemetry.coordinators.groups.figures()
 }
 
-/// Metrics of classic groups under the names that Kafka gave them before there were other groups.
+/// Registers classic group metrics under the legacy names that predate Kafka's other group types.
 fn under_old_names(telemetry: &Arc<Telemetry>) {
     let old: [(_, Figure); 6] = [
         (&names::OLD_GROUPS, GroupFigures::classic),

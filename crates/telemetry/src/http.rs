@@ -1,9 +1,9 @@
 //! The HTTP listener: `/metrics` for Prometheus, `/jolokia/` for JMX tools, `/livez`, `/startupz`, `/readyz` and
-//! `/healthz` for health checks, `/scrub` for the last check of each partition's files, `/clients` for open connections, `/quotas` for
-//! the use of quotas, `/groups/history` for the causes of recent rebalances.
+//! `/healthz` for health checks, `/scrub` for each partition's latest scrub result, `/clients` for open connections,
+//! `/quotas` for quota usage, and `/groups/history` for the causes of recent rebalances.
 //!
-//! It is read-only, and listens on loopback unless `ottla.http.listener` says otherwise. With a password or a token in the
-//! configuration, health checks alone are answered without it.
+//! It is read-only and binds to loopback unless `ottla.http.listener` is set otherwise. If a password or token is
+//! configured, everything except the health checks requires authentication.
 
 mod connections;
 mod login;
@@ -38,40 +38,40 @@ use crate::{Telemetry, storage};
 use connections::Connections;
 use login::Login;
 
-/// The HTTP listener cannot be started.
+/// A failure to start the HTTP listener.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// The port cannot be bound.
-    #[error("{address} cannot be opened")]
+    /// Binding the port failed.
+    #[error("failed to bind {address}")]
     Bind {
         /// The address.
         address: String,
-        /// What the system said.
+        /// The OS error.
         #[source]
         source: io::Error,
     },
-    /// The file with the rules for metric names cannot be used.
-    #[error("{path} cannot be used")]
+    /// The metric naming rules file is unreadable or invalid.
+    #[error("failed to load {path}")]
     Rules {
         /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The file with the password or the token cannot be used.
-    #[error("{key}: {path} cannot be used: {reason}")]
+    /// The password or token file is unreadable or invalid.
+    #[error("{key}: failed to load {path}: {reason}")]
     Login {
-        /// The key that names it.
+        /// The config key that specifies the file.
         key: &'static str,
         /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// A port that is bound and not served yet.
+/// An HTTP port that is bound but not yet serving.
 pub struct BoundHttp {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,
@@ -87,11 +87,11 @@ pub struct HttpServer {
 }
 
 impl BoundHttp {
-    /// Binds the port, if the configuration has one. With `optional`, a port that cannot be bound is only a warning. `tls`
-    /// is the certificate that the configuration names.
+    /// Binds the port, if one is configured. With `optional`, a bind failure only logs a warning. `tls` is the
+    /// configured certificate.
     ///
     /// # Errors
-    /// The port cannot be bound, or a file that the configuration names cannot be used.
+    /// Fails if the port cannot be bound or a configured file cannot be loaded.
     pub fn bind(
         config: &BrokerConfig,
         tls: Option<Arc<ServerTls>>,
@@ -113,8 +113,8 @@ impl BoundHttp {
             tracing::warn!(
                 address,
                 error = %source,
-                "no metrics and no health checks of this node: the port cannot be had; \
-                 ottla.http.listener names another"
+                "failed to bind the HTTP port, so metrics and health checks are unavailable; set \
+                 ottla.http.listener to another address"
             );
             return Ok(None);
         }
@@ -122,7 +122,7 @@ impl BoundHttp {
     }
 }
 
-/// Connections that may wait to be accepted.
+/// Size of the accept backlog.
 const BACKLOG: u32 = 1024;
 
 impl HttpServer {
@@ -144,7 +144,7 @@ impl HttpServer {
             let login = Arc::new(login);
             routes = routes.route_layer(middleware::from_fn_with_state(login, login::check));
         }
-        // Probes cannot log in, and see no names here.
+        // Health probes cannot authenticate, so these routes expose no names.
         let routes = routes
             .route("/startupz", get(started))
             .route("/livez", get(|| async { "ok\n" }))
@@ -155,7 +155,7 @@ impl HttpServer {
         let (stop, mut stopped) = watch::channel(false);
         let task = tokio::spawn(async move {
             let stopping = async move {
-                // An error means that the sender is dropped, which stops the server too.
+                // An error means that the sender was dropped, which also stops the server.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
             let connections = Connections::new(listener, tls);
@@ -167,12 +167,12 @@ impl HttpServer {
         Self { address, stop, task }
     }
 
-    /// Where it listens.
+    /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops; answers that are being sent get a moment to finish.
+    /// Stops the server, giving in-flight responses a short grace period.
     pub async fn stop(self) {
         self.stop.send_replace(true);
         let abort = self.task.abort_handle();
@@ -190,14 +190,14 @@ fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
     MetricsRules::parse(&text).map_err(|error| wrong(error.into()))
 }
 
-/// Renders all metrics, named by rules or as Strimzi does, in the format that the client prefers. The rules do not
-/// rename the metrics that Kafka clients push.
+/// Renders all metrics in the client's preferred format, named according to `rules` or else as Strimzi names them. The
+/// rules do not apply to metrics pushed by Kafka clients.
 fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
     let rules = Arc::new(rules);
     get(async move |State(telemetry): State<Arc<Telemetry>>, headers: HeaderMap| {
         let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
         let format = Format::negotiate(accept.unwrap_or_default());
-        // On a blocking thread, because many partitions take a while to render.
+        // Use a blocking thread, because rendering many partitions is slow.
         let rendered = tokio::task::spawn_blocking(move || {
             let ((now, _), _overview) = crate::refreshed(&telemetry);
             let registry = &telemetry.node.metrics;
@@ -217,7 +217,7 @@ fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
 
 type TextPieces = Box<dyn Iterator<Item = String> + Send>;
 
-/// A body that is rendered as fast as the client reads it.
+/// A response body that is rendered lazily as the client reads it.
 struct Pieces(TextPieces);
 
 impl HttpBody for Pieces {
@@ -259,7 +259,7 @@ async fn jolokia_post(
     .await
 }
 
-/// Answers Jolokia requests on a blocking thread, because many requests about many partitions take a while.
+/// Handles Jolokia requests on a blocking thread, because bulk requests over many partitions are slow.
 async fn jolokia(
     telemetry: Arc<Telemetry>,
     answer: impl FnOnce(&Jolokia, &Registry, (Duration, Duration)) -> JolokiaReply + Send + 'static,
@@ -300,12 +300,12 @@ async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     json(&report)
 }
 
-/// Every open connection.
+/// Lists all open connections.
 async fn clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     json(&telemetry.clients.show(telemetry.node.clock.now()))
 }
 
-/// The use of quotas by client.
+/// Quota usage by client.
 async fn quotas(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let uses = telemetry.server.quota_uses();
     let shown = uses.into_iter().map(|used| {
@@ -363,18 +363,20 @@ fn json(value: &Value) -> impl IntoResponse + use<> {
     ([(header::CONTENT_TYPE, "application/json")], format!("{value}\n"))
 }
 
-/// Whether logs are recovered and metadata is loaded. A probe that restarted the node earlier would only start the
-/// recovery again.
+/// Whether log recovery and metadata loading have finished. A probe that restarted the node any earlier would only
+/// restart the recovery.
 async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     match telemetry.node.phase() {
-        Some(Phase::Starting) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "the broker catches up with the metadata\n")
-        }
+        Some(Phase::Starting) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the broker is catching up with the cluster metadata\n",
+        ),
         _ => (StatusCode::OK, "started\n"),
     }
 }
 
-/// A node that rejects records stays ready: consumers read from it, and operators need it to free space.
+/// A node that rejects records stays ready: consumers still read from it, and operators need it reachable to free
+/// space.
 async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     let (status, text) = readiness(&telemetry);
     (
@@ -383,7 +385,7 @@ async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) 
     )
 }
 
-/// Whether the node is ready, and can write and read all of its replicas.
+/// Whether the node is ready and can read and write all of its replicas.
 async fn healthy(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     match (readiness(&telemetry), storage::problems(&telemetry)) {
         ((StatusCode::OK, _), problems) if problems.is_empty() => {
@@ -397,12 +399,13 @@ async fn healthy(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String
 fn readiness(telemetry: &Telemetry) -> (StatusCode, &'static str) {
     match telemetry.node.phase() {
         Some(Phase::Running) => (StatusCode::OK, "ready\n"),
-        Some(Phase::Starting) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "the broker catches up with the metadata\n")
-        }
+        Some(Phase::Starting) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the broker is catching up with the cluster metadata\n",
+        ),
         Some(Phase::Recovery) => (StatusCode::SERVICE_UNAVAILABLE, "the broker is still fenced\n"),
         Some(Phase::Expelled) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "the broker was unregistered: start it again\n")
+            (StatusCode::SERVICE_UNAVAILABLE, "the broker was unregistered; restart it\n")
         }
         Some(Phase::PendingShutdown | Phase::Stopped) => {
             (StatusCode::SERVICE_UNAVAILABLE, "the broker is shutting down\n")
@@ -414,14 +417,14 @@ fn readiness(telemetry: &Telemetry) -> (StatusCode, &'static str) {
     }
 }
 
-/// Whether the node is ready and has caught up, so that the next one may be restarted.
+/// Whether the node is ready and caught up, so that a rolling restart can proceed to the next node.
 async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'static str) {
     let ready = readiness(&telemetry);
     if ready.0 != StatusCode::OK {
         return ready;
     }
     let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
-    // A controller that has read its own registration has read all that came before it.
+    // A controller that has replayed its own registration has replayed everything before it.
     let registers =
         image.metadata_version().is_none_or(|version| version.controller_registration());
     let own = image.controllers().get(&id).map(|own| own.incarnation);
@@ -429,10 +432,13 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
         && registers
         && own != Some(telemetry.node.identity.incarnation)
     {
-        return (StatusCode::SERVICE_UNAVAILABLE, "the controller catches up with the metadata\n");
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the controller is catching up with the cluster metadata\n",
+        );
     }
     let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
-    // A replica that a move adds is one more than the partition needs.
+    // Ignore replicas that a reassignment is adding: they are beyond the replication factor.
     if partitions.any(|one| {
         one.replicas.contains(&id) && !one.isr.contains(&id) && !one.adding.contains(&id)
     }) {

@@ -1,8 +1,8 @@
-//! Consumer lag, and the list of brokers, under the names of a common Kafka exporter. All brokers together show each
-//! value once, as that exporter does.
+//! Consumer lag and broker list metrics, under the names of a common Kafka exporter. As with that exporter, each value
+//! appears only once across all brokers.
 //!
-//! Only the coordinator knows a group's committed offsets, and only a replica knows the end of a partition. So a broker
-//! that is both shows the number of records between them, and the age of the first one.
+//! Only the coordinator has a group's committed offsets, and only a replica has a partition's end offset. So a broker
+//! that is both reports the lag in records and the age of the oldest unconsumed record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     listed(telemetry, &[&names::BROKER_INFO], broker_info);
 }
 
-/// Number of active brokers, shown only by the first of them.
+/// Number of active brokers, reported only by the first of them.
 fn brokers(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let active = || image.brokers().values().filter(|broker| broker.is_active());
@@ -75,7 +75,7 @@ fn broker_info(telemetry: &Telemetry) -> Columns {
     own.and_then(row).into_iter().collect()
 }
 
-/// Number of partitions of each topic, shown only by the leader of partition 0.
+/// Partition count of each topic, reported only by the leader of partition 0.
 fn topics(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let row = |(seen, _): (&Seen, &Led)| {
@@ -87,8 +87,8 @@ fn topics(telemetry: &Telemetry) -> Columns {
     Overview::of(telemetry).led().filter_map(row).collect()
 }
 
-/// Makes a row for each committed offset. The offsets are copied first, because a row may read from disk, which must
-/// not hold up the coordinator.
+/// Builds a row for each committed offset. The offsets are copied first, because building a row may read from disk,
+/// which must not block the coordinator.
 fn each_offset(
     telemetry: &Telemetry,
     row: impl Fn(Labels, Option<Arc<Partition>>, CommittedOffset) -> Option<Row>,
@@ -131,20 +131,21 @@ fn by_topic(
     sums.into_iter().map(row).collect()
 }
 
-/// Records between a committed offset and the high watermark. Clients may commit any offset, even one beyond the end.
+/// Number of records between a committed offset and the high watermark. Clients may commit any offset, even one beyond
+/// the log end.
 fn lag(partition: &Partition, offset: CommittedOffset) -> u64 {
     let offset = Offset::from_wire(offset.0).unwrap_or_default();
     partition.high_watermark().0.saturating_sub(offset.0)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "metrics are floating point numbers")]
+#[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
 fn signed(value: i64) -> f64 {
     value as f64
 }
 
-/// How long ago the record at an offset was written, by its timestamp.
+/// The age of the record at an offset, based on its timestamp.
 fn age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
-    // For a deleted record, the age of the first one that is left.
+    // If the record has been deleted, use the oldest remaining one.
     let at = partition.with_log(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
     let written = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
     let now = telemetry.node.clock.wall().as_millis();

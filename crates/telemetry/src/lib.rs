@@ -1,6 +1,7 @@
-//! What a node shows of itself: metrics, traces and health.
+//! A node's observability: metrics, traces and health checks.
 //!
-//! [`Telemetry`] reads figures from the parts below this crate, and asks [`ServerFigures`] for those above.
+//! [`Telemetry`] reads metrics directly from the crates below this one, and through [`ServerFigures`] from those above
+//! it.
 
 #![doc = include_str!("../README.md")]
 
@@ -46,84 +47,84 @@ pub use otlp_push::start as push;
 pub use requests::{Expired, RequestStats, Sender};
 pub use traces::{Traced, TracedRequest, Traces};
 
-/// What is shown of a node.
+/// The sources of a node's metrics, traces and health checks.
 pub struct Telemetry {
     /// This node.
     pub node: Arc<NodeContext>,
     /// Log directories and partitions.
     pub replicas: Arc<ReplicaManager>,
-    /// Coordinators of groups and transactions.
+    /// The group, transaction and share coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The metadata quorum.
     pub quorum: QuorumHandle,
-    /// Requests.
+    /// Request metrics.
     pub requests: RequestStats,
     /// Open connections.
     pub clients: Clients,
-    /// What clients measure of themselves.
+    /// Telemetry pushed by clients.
     pub client_metrics: ClientMetrics,
-    /// What the server counts itself.
+    /// Metrics maintained by the server.
     pub server: Arc<dyn ServerFigures>,
-    /// The last look at all partitions.
+    /// The current snapshot of all partitions.
     overview: overview::Current,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
 }
 
-/// Figures of the server that lies above this crate.
+/// Metrics provided by the server, which depends on this crate.
 pub trait ServerFigures: Send + Sync {
-    /// The quotas that clients have used recently.
+    /// Recent usage of client quotas.
     fn quota_uses(&self) -> Vec<QuotaUse>;
-    /// Share of request time that no quota counts, in percent of one core.
+    /// Request time that is exempt from quotas, as a percentage of one core.
     fn exempt_request_time(&self) -> f64;
-    /// Fetch sessions.
+    /// Fetch session metrics.
     fn fetch_sessions(&self) -> FetchSessions;
 }
 
-/// Figures of fetch sessions.
+/// Fetch session metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FetchSessions {
     /// Open sessions.
     pub open: usize,
-    /// Partitions in them.
+    /// Partitions cached in all sessions.
     pub partitions: usize,
-    /// Sessions that were closed for others since the start.
+    /// Sessions evicted since startup.
     pub evictions: u64,
 }
 
-/// Use of one quota.
+/// Usage of one quota.
 #[derive(Clone, Debug)]
 pub struct QuotaUse {
-    /// The kind.
+    /// The quota kind.
     pub kind: QuotaKind,
-    /// Empty if the quota holds for any user.
+    /// Empty if the quota applies to any user.
     pub user: Box<str>,
-    /// Empty if the quota holds for any client id.
+    /// Empty if the quota applies to any client id.
     pub client_id: Box<str>,
     /// The limit.
     pub limit: f64,
     /// Rate per second, in the unit of the limit.
     pub rate: f64,
-    /// Partitions that may be created or deleted at once.
+    /// Number of partitions that may be created or deleted immediately.
     pub tokens: f64,
-    /// Mean throttle time of the last minute.
+    /// Average throttle time over the last minute.
     pub throttled_ms: f64,
 }
 
 impl QuotaUse {
-    /// Used share of the limit.
+    /// The fraction of the limit that is used.
     pub fn share(&self) -> f64 {
         self.rate / self.limit
     }
 
-    /// Kind, user and client id: clients with the same share the quota.
+    /// The kind, user and client id. Clients with the same key share the quota.
     pub fn sharers(&self) -> (QuotaKind, &str, &str) {
         (self.kind, &self.user, &self.client_id)
     }
 }
 
 impl Telemetry {
-    /// Reads figures from these parts.
+    /// Creates telemetry that reads from these components.
     pub fn new(
         replicas: Arc<ReplicaManager>,
         coordinators: Arc<Coordinators>,
@@ -145,14 +146,14 @@ impl Telemetry {
         }
     }
 
-    /// Counts the elections between two states of the metadata.
+    /// Counts the leader elections between two metadata images.
     pub fn elected(&self, before: Elections, now: Elections) {
         let kinds = [
             (&table::UNCLEAN_ELECTIONS, before.unclean, now.unclean),
             (&table::ELIGIBLE_ELECTIONS, before.eligible, now.eligible),
         ];
         for (definition, before, now) in kinds {
-            // After a snapshot was loaded, the counts start at zero again.
+            // The counts restart at zero after a snapshot is loaded.
             if before < now {
                 self.node.metrics.meter(definition, &[]).mark(now - before);
             }
@@ -177,7 +178,7 @@ fn computed(
     registry.computed(definition, labels, move || weak.upgrade().map_or(0.0, |s| value(&s)));
 }
 
-/// Registers gauges whose rows change, such as one for each partition.
+/// Registers gauges with a dynamic set of rows, such as one per partition.
 fn listed(
     telemetry: &Arc<Telemetry>,
     definitions: &[&'static Definition],
@@ -189,5 +190,5 @@ fn listed(
         .listed(definitions, move || weak.upgrade().map_or_else(Columns::default, |s| read(&s)));
 }
 
-/// The version of this build, as `app-info` shows it.
+/// The version of this build, as reported by `app-info`.
 const VERSION: &str = env!("CARGO_PKG_VERSION");

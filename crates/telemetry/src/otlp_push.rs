@@ -1,10 +1,9 @@
-//! Pushes all metrics, and traces of some requests, to a collector of OpenTelemetry, if `ottla.otlp.endpoint` names
-//! one.
+//! Pushes all metrics and sampled request traces to an OpenTelemetry collector, if `ottla.otlp.endpoint` is set.
 //!
-//! Plain HTTP with protobuf, as collectors offer it on port 4318, compressed with gzip and split into parts that every
-//! collector accepts. A busy collector gets the same part again after the time that it names, or else after growing
-//! pauses, until the next push is due. Then the rest is dropped: the next push has the same counters, and traces are
-//! samples anyway.
+//! Uses protobuf over plain HTTP (port 4318 on most collectors), gzip-compressed and split into parts small enough for
+//! any collector. If the collector is busy, a part is retried after the delay it specifies, or else with exponential
+//! backoff, until the next push is due. The rest is then dropped: the next push carries the same counters, and traces
+//! are only samples.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,9 +22,9 @@ mod collector;
 
 /// Size of a part before compression, in bytes. Collectors accept 20 MiB by default.
 const PART_BYTES: usize = 4 << 20;
-/// Telemetry do not get smaller than this, even if the collector still refuses them.
+/// Minimum part size; parts do not shrink further even if the collector still rejects them.
 const PART_BYTES_MIN: usize = 64 << 10;
-/// Spans in a part; each takes a few hundred bytes.
+/// Maximum number of spans per part; each takes a few hundred bytes.
 const PART_SPANS: usize = 2_500;
 
 /// One request to the collector.
@@ -36,7 +35,7 @@ pub(crate) struct Part {
     is_compressed: bool,
 }
 
-/// Starts the pushes, if `ottla.otlp.endpoint` is set.
+/// Starts the push task, if `ottla.otlp.endpoint` is set.
 pub fn start(telemetry: &Arc<Telemetry>) -> Option<JoinHandle<()>> {
     let (endpoint, interval) = telemetry.node.config.load().otlp.clone()?;
     Some(tokio::spawn(run(Arc::downgrade(telemetry), endpoint, interval)))
@@ -51,13 +50,13 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
     let mut fails = false;
     loop {
         ticks.tick().await;
-        // The collector may have asked for a longer pause than the interval.
+        // The collector may have requested a backoff longer than the interval.
         tokio::time::sleep_until(collector.not_before()).await;
         let Some(telemetry) = telemetry.upgrade() else { return };
         // The sampling rate is a dynamic config.
         let every = telemetry.node.config.load().trace_every;
         telemetry.requests.traces.set_every(every);
-        // On a blocking thread, because many partitions take a while to render.
+        // Use a blocking thread, because rendering many partitions is slow.
         let compressed = collector.takes_gzip();
         let written =
             tokio::task::spawn_blocking(move || written(&telemetry, part_bytes, compressed)).await;
@@ -67,10 +66,16 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
             part_bytes = (part_bytes / 2).max(PART_BYTES_MIN);
         }
         match outcome.complaint() {
-            None if fails => tracing::info!(uri, "the collector accepts pushes again"),
-            // Logged once, not for each push.
+            None if fails => {
+                tracing::info!(uri, "pushes to the OTLP collector are succeeding again")
+            }
+            // Log only the first of consecutive failures.
             Some(error) if !fails => {
-                tracing::warn!(uri, error, "the collector refuses a push or a part of it");
+                tracing::warn!(
+                    uri,
+                    error,
+                    "push to the OTLP collector failed or was partially rejected"
+                );
             }
             _ => {}
         }

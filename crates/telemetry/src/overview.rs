@@ -1,4 +1,4 @@
-//! A snapshot of all partitions on this broker, so that a rendering locks each partition only once for many metrics.
+//! A snapshot of all partitions on this broker, so that one render locks each partition only once for all metrics.
 
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::Telemetry;
 
-/// The snapshot. It exists while a rendering keeps it.
+/// The snapshot. It lives as long as a render holds it.
 #[derive(Debug)]
 pub(crate) struct Overview {
     pub(crate) all: Vec<Seen>,
@@ -23,32 +23,32 @@ pub(crate) struct Overview {
 /// The current snapshot, if there is one.
 pub(crate) type Current = Mutex<Weak<Overview>>;
 
-/// One partition.
+/// The snapshot of one partition.
 #[derive(Debug)]
 pub(crate) struct Seen {
     pub(crate) partition: Arc<Partition>,
     pub(crate) figures: PartitionFigures,
-    /// Data from the metadata, if this broker leads.
+    /// Leader state from the metadata, if this broker is the leader.
     pub(crate) led: Option<Led>,
-    /// How long the slowest follower has been behind.
+    /// How long the slowest follower has been lagging.
     pub(crate) replica_lag: Option<Duration>,
 }
 
-/// Data from the metadata of a partition that this broker leads.
+/// Metadata state of a partition that this broker leads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Led {
-    /// This broker.
+    /// This broker's id.
     pub(crate) id: NodeId,
     pub(crate) isr: usize,
     pub(crate) replicas: usize,
     pub(crate) min_isr: usize,
     pub(crate) moving: bool,
-    /// Whether it is the preferred leader.
+    /// Whether this broker is the preferred leader.
     pub(crate) preferred: bool,
 }
 
 impl Overview {
-    /// The current snapshot, or a new one.
+    /// Returns the current snapshot, or takes a new one.
     pub(crate) fn of(telemetry: &Telemetry) -> Arc<Self> {
         let mut current = telemetry.overview.lock();
         if let Some(known) = current.upgrade() {
@@ -56,7 +56,7 @@ impl Overview {
         }
         let (image, now) = (telemetry.node.image.load(), telemetry.node.clock.now());
         let mut labels = LabelTable::default();
-        // Partitions are sorted by topic, so that the last topic is usually the right one.
+        // Partitions are sorted by topic, so the previous topic lookup can usually be reused.
         let mut last: Option<&Arc<TopicImage>> = None;
         let mut seen = |partition: Arc<Partition>| {
             let name = partition.topic_partition();
@@ -78,7 +78,7 @@ impl Overview {
         new
     }
 
-    /// Computes these metrics for every partition; NaN leaves a value out.
+    /// Computes these metrics for every partition; NaN omits a value.
     pub(crate) fn columns(&self, figures: &[fn(&Seen) -> f64]) -> Columns {
         let rows = self.all.len();
         let mut values = vec![f64::NAN; figures.len() * rows];

@@ -1,4 +1,4 @@
-//! Metrics of the process, its sockets and the state of the node.
+//! Process, socket and node state metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ fn sockets(telemetry: &Arc<Telemetry>) {
     }
 }
 
-/// Idle share of some threads between two readings.
+/// Measures the idle ratio of a set of threads between two readings.
 pub(crate) struct Idleness(Mutex<Sample>);
 
 impl Default for Idleness {
@@ -99,7 +99,7 @@ impl Default for Idleness {
 }
 
 impl Idleness {
-    /// The idle share now; `busy` is the total working time of all threads.
+    /// The current idle ratio; `busy` is the total busy time of all threads.
     pub(crate) fn read(&self, now: MonoTime, busy: Duration, threads: u32) -> f64 {
         self.0.lock().next(now, busy, threads)
     }
@@ -114,8 +114,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// The idle share since the last sample. There is a minimum time between two samples, so that a reading does not
-    /// measure mostly itself.
+    /// The idle ratio since the last sample. Samples are a minimum time apart, so that a reading does not mostly
+    /// measure itself.
     fn next(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
         let passed = at.since(self.at);
         if IDLE_WINDOW <= passed {
@@ -128,7 +128,7 @@ impl Sample {
 }
 
 fn idleness(telemetry: &Arc<Telemetry>) {
-    // Tests of single telemetry have no runtime, and then nothing is measured.
+    // Unit tests have no tokio runtime; nothing is measured in that case.
     let Ok(runtime) = Handle::try_current() else { return };
     let idleness = Arc::new(Idleness::default());
     for definition in [&names::NETWORK_IDLE, &names::HANDLER_IDLE] {

@@ -1,4 +1,4 @@
-//! Gauges of the partitions that share groups read here, and of the share coordinators.
+//! Gauges for this broker's share-partitions and share coordinator.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Metrics of the metadata quorum, and of the metadata that this node has applied.
+//! Metrics of the metadata quorum and of the metadata applied on this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,14 +77,14 @@ fn latencies(telemetry: &Arc<Telemetry>) {
     for (definition, latency) in latencies.into_iter().chain(rates) {
         computed(telemetry, definition, &[], move |s| {
             let now = s.node.clock.now().since(MonoTime::ZERO);
-            // Kafka shows NaN if there is none.
+            // Kafka reports NaN if there is no recent sample.
             latency(s.quorum.latencies(), now).unwrap_or(f64::NAN)
         });
     }
     computed(telemetry, &names::RAFT_IDLE, &[], idleness());
 }
 
-/// Idle share of the quorum's thread between two readings.
+/// Idle ratio of the quorum thread between two readings.
 pub(super) fn idleness() -> impl Fn(&Telemetry) -> f64 + Send + Sync + 'static {
     let idleness = Idleness::default();
     move |s| {
@@ -125,7 +125,7 @@ fn features(telemetry: &Arc<Telemetry>) {
     });
 }
 
-/// Kafka's spelling of `metadata.version` in this metric: `metadataVersion`.
+/// Converts a feature name to the camel case that Kafka uses in this metric, e.g. `metadataVersion`.
 fn camel(name: &str) -> String {
     let mut words = name.split('.');
     let mut out = words.next().unwrap_or_default().to_owned();
@@ -172,13 +172,13 @@ pub(super) fn last_applied(telemetry: &Telemetry) -> f64 {
     number(telemetry.node.image.load().end().max(Offset(1)).0 - 1)
 }
 
-/// Timestamp of the last committed metadata record, in milliseconds since 1970; 0 before the first.
+/// Timestamp of the last committed metadata record, in Unix milliseconds; 0 if there is none.
 pub(super) fn last_timestamp(telemetry: &Telemetry) -> f64 {
     let written = telemetry.quorum.status().last_timestamp;
     number(u64::try_from(written.0).unwrap_or_default())
 }
 
-/// Milliseconds since the last committed metadata record was written; 0 before the first.
+/// Milliseconds since the last committed metadata record was written; 0 if there is none.
 pub(super) fn lag(telemetry: &Telemetry) -> f64 {
     let written = Some(telemetry.quorum.status().last_timestamp);
     let written = written.filter(|written| *written != Timestamp::NONE);
@@ -187,7 +187,7 @@ pub(super) fn lag(telemetry: &Telemetry) -> f64 {
     lag.map_or(0.0, |lag| number(u64::try_from(lag).unwrap_or_default()))
 }
 
-/// Kafka's name for the role of a node in the quorum.
+/// Kafka's name for a node's quorum role.
 fn role_name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",

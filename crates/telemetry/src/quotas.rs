@@ -1,4 +1,4 @@
-//! Metrics of the use of client quotas.
+//! Client quota usage metrics.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use ottla_quota::QuotaKind;
 
 use crate::{QuotaUse, Telemetry, computed, listed};
 
-/// Metrics of each kind of quota.
+/// The metrics for each quota kind.
 const KINDS: [(QuotaKind, &[&Definition]); 4] = [
     (QuotaKind::Produce, &[&names::QUOTA_PRODUCE_THROTTLE, &names::QUOTA_PRODUCE_RATE]),
     (QuotaKind::Fetch, &[&names::QUOTA_FETCH_THROTTLE, &names::QUOTA_FETCH_RATE]),
@@ -50,7 +50,7 @@ fn uses(telemetry: &Telemetry) -> Vec<QuotaUse> {
     telemetry.server.quota_uses()
 }
 
-/// As in Kafka's object names, a quota for any user or client id has no label for it.
+/// Drops empty labels: as in Kafka's MBean names, a quota for any user or client id omits that label.
 fn named(all: &[(&'static str, &str)]) -> Labels {
     let named = all.iter().filter(|(_, value)| !value.is_empty());
     named.map(|(name, value)| (*name, Arc::from(*value))).collect()

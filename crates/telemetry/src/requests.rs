@@ -1,6 +1,6 @@
-//! Metrics of requests, which the server updates.
+//! Request metrics, updated by the server.
 //!
-//! An update costs a few atomic additions, because metrics are looked up once and kept.
+//! An update costs a few atomic additions, because metrics are looked up once and cached.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +10,7 @@ use ottla_protocol::ApiKey;
 
 use crate::traces::Traces;
 
-/// Maximum number of API keys with metrics of their own.
+/// Number of API keys whose metrics are cached.
 const API_SLOTS: usize = 96;
 
 /// Counts and times requests.
@@ -18,18 +18,18 @@ pub struct RequestStats {
     requests: RequestMetrics,
     by_api: Vec<OnceLock<Arc<OneRequest>>>,
     by_follower: OnceLock<Arc<OneRequest>>,
-    /// Requests whose wait timed out: fetches of consumers, fetches of followers, and produce requests.
+    /// Expired delayed requests: consumer fetches, follower fetches and produce requests.
     expired: [Arc<Meter>; 3],
-    /// Requests that are traced for a collector.
+    /// Sampled request traces for the OTLP collector.
     pub traces: Traces,
-    /// Counters of the listeners.
+    /// Network counters of the listeners.
     pub net: Arc<NetStats>,
-    /// Memory for requests.
+    /// The request memory pool.
     pub budget: MemoryBudget,
 }
 
 impl RequestStats {
-    /// Registers the metrics in this registry.
+    /// Registers the metrics in `registry`.
     pub fn new(registry: &Registry, net: Arc<NetStats>, budget: MemoryBudget) -> Self {
         Self {
             requests: RequestMetrics::new(registry),
@@ -52,7 +52,7 @@ impl RequestStats {
         }
     }
 
-    /// Counts a request whose wait has timed out.
+    /// Counts an expired delayed request.
     pub fn expired(&self, what: Expired) {
         let [consumer, follower, produce] = &self.expired;
         let meter = match what {
@@ -63,7 +63,7 @@ impl RequestStats {
         meter.mark(1);
     }
 
-    /// The metrics of requests of one API.
+    /// The request metrics for one API.
     pub fn request(&self, api: ApiKey, sender: Sender) -> Arc<OneRequest> {
         if sender == Sender::Follower {
             return self.by_follower.get_or_init(|| self.requests.of("FetchFollower")).clone();
@@ -77,20 +77,20 @@ impl RequestStats {
     }
 }
 
-/// Sender of a request, where metrics distinguish it.
+/// The sender of a request, for metrics that distinguish senders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
     /// A client or another node.
     Client,
-    /// A follower that fetches.
+    /// A fetching follower.
     Follower,
 }
 
-/// A wait that has timed out.
+/// A delayed request that expired.
 #[derive(Clone, Copy, Debug)]
 pub enum Expired {
-    /// For records.
+    /// A fetch that was waiting for records.
     Fetch(Sender),
-    /// For the high watermark.
+    /// A produce request that was waiting for the high watermark.
     Produce,
 }

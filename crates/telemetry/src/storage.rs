@@ -1,4 +1,4 @@
-//! Metrics and health of the log directories.
+//! Log directory metrics and health checks.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     });
 }
 
-/// The log directories, and the metadata log directory if it is none of them.
+/// The log directories, plus the metadata log directory if it is separate.
 fn views(telemetry: &Telemetry) -> Vec<DirectoryView> {
     let (mut views, space) = (telemetry.replicas.directories.views(), telemetry.quorum.space());
     if !views.iter().any(|view| space.dir() == &view.path) {
@@ -63,25 +63,28 @@ fn views(telemetry: &Telemetry) -> Vec<DirectoryView> {
     views
 }
 
-/// Why the node rejects records, one line for each reason. Probes need no authentication, so the lines have no names.
+/// The reasons why the node rejects records, one per line. Probes are unauthenticated, so the lines contain no names.
 pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
     let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.space());
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);
     let reasons = [
         (has(Shortage::Space), "a log directory is full: records are rejected"),
-        (directories.has_full_links(), "the disk behind a partition's symbolic link is full"),
+        (
+            directories.has_full_links(),
+            "the disk that a partition's symbolic link points to is full",
+        ),
         (has(Shortage::Descriptors), "out of file descriptors"),
         (
             ottla_net::is_near_open_files_max(),
-            "nearly out of file descriptors: new connections wait",
+            "nearly out of file descriptors: new connections are delayed",
         ),
         (space.reserve().is_full(), "the metadata log directory is full"),
-        (space.stalled_by().is_some(), "the metadata log cannot be written"),
+        (space.stalled_by().is_some(), "writes to the metadata log are stalled"),
     ];
     reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned()).collect()
 }
 
-/// The [`shortages`], and what is offline.
+/// The [`shortages`], plus offline log directories and replicas.
 pub(crate) fn problems(telemetry: &Telemetry) -> Vec<String> {
     let directories = &telemetry.replicas.directories;
     let failed = telemetry.replicas.partitions.all().iter().filter(|it| it.is_failed()).count();

@@ -1,6 +1,6 @@
-//! Traces one request in so many, as a span for an OpenTelemetry collector.
+//! Samples one in every N requests as a span for an OpenTelemetry collector.
 //!
-//! Without `ottla.otlp.trace.every` a request only costs the read of an atomic number.
+//! If `ottla.otlp.trace.every` is not set, a request costs only one atomic load.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -13,42 +13,42 @@ use ottla_protocol::ApiKey;
 use ottla_types::{ErrorCode, MonoTime};
 use parking_lot::Mutex;
 
-/// Maximum number of spans that wait for the next push; further ones are dropped.
+/// Maximum number of spans queued for the next push; further spans are dropped.
 const WAITING_MAX: usize = 10_000;
 
-/// Maximum number of characters of a client id in a span; clients choose its length.
+/// Maximum number of client id characters in a span, since clients control the length.
 const CLIENT_ID_MAX: usize = 100;
 
-/// The sampling rate, and the spans that were collected.
+/// The sampling rate and the collected spans.
 #[derive(Debug, Default)]
 pub struct Traces {
-    /// One request in this many is traced; 0 is none.
+    /// One in this many requests is traced; 0 disables tracing.
     every: AtomicU64,
     requests: AtomicU64,
     spans: Mutex<Vec<Span>>,
 }
 
-/// What a span says of its request.
+/// The request attributes recorded in a span.
 #[derive(Clone, Copy, Debug)]
 pub struct TracedRequest<'a> {
     /// The API.
     pub api: ApiKey,
-    /// Its version.
+    /// The API version.
     pub version: i16,
     /// Client id.
     pub client_id: &'a str,
     /// Address of the client.
     pub peer: SocketAddr,
-    /// Size of the frame.
+    /// Size of the request frame.
     pub bytes: u64,
 }
 
-/// A request that is traced.
+/// The span of a sampled request.
 #[derive(Debug)]
 pub struct Traced(Span);
 
 impl Traces {
-    /// Traces one request in so many from now on.
+    /// Sets the sampling rate to one in `every` requests.
     pub fn set_every(&self, every: u64) {
         self.every.store(every, Relaxed);
     }
@@ -77,7 +77,7 @@ impl Traces {
         })))
     }
 
-    /// Completes the span of a request that was answered.
+    /// Completes a request's span after its response.
     pub fn end(
         &self,
         traced: &Traced,

@@ -1,4 +1,4 @@
-//! Metrics of transactions.
+//! Transaction metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::gauges::count;
 use crate::overview::Overview;
 use crate::{Telemetry, computed};
 
-/// Time beyond the longest allowed timeout after which an open transaction counts as late, as in Kafka.
+/// Padding added to the maximum transaction timeout before an open transaction is considered late, as in Kafka.
 const GRACE: Duration = Duration::from_secs(5 * 60);
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let loads = |s: &Telemetry| s.coordinators.transactions.load_times();
-    // Kafka shows NaN if there was none recently.
+    // Kafka reports NaN if there was no recent load.
     computed(telemetry, &names::TRANSACTION_LOAD_AVG, &[], move |s| {
         loads(s).map_or(f64::NAN, |(mean, _)| mean)
     });
@@ -41,12 +41,13 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let age = |last: Timestamp| s.node.clock.wall().as_millis().saturating_sub(last.0).max(0);
         Duration::from_millis(last.map_or(0, age).unsigned_abs()).as_secs_f64()
     });
-    // Registered now, so that dashboards find a zero.
+    // Register eagerly so that dashboards show zero.
     let _ = telemetry.node.metrics.meter(&names::VERIFICATION_FAILURES, &[]);
     let _ = telemetry.node.metrics.histogram(&names::VERIFICATION_TIME, &[]);
 }
 
-/// For each led partition with an open transaction: when the producer of the oldest one wrote last.
+/// For each partition that this broker leads and that has an open transaction: the last write time of the oldest
+/// transaction's producer.
 fn last_written(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
         let last = partition.with_log(|log| {

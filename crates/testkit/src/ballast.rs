@@ -12,7 +12,7 @@ const BLOCK: u64 = 1024;
 
 /// Available bytes of the file system that contains `path`.
 pub fn free_bytes(path: &Path) -> Result<u64> {
-    let stats = statvfs(path).with_context(|| format!("statvfs of {}", path.display()))?;
+    let stats = statvfs(path).with_context(|| format!("statvfs failed for {}", path.display()))?;
     Ok(stats.f_bavail * stats.f_frsize)
 }
 
@@ -44,7 +44,7 @@ impl Ballast {
                 Ok(()) | Err(Errno::INTR) => {}
                 // The file system needs some of the space for its own metadata.
                 Err(Errno::NOSPC) => step /= 2,
-                Err(error) => return Err(error).context("fallocate of the ballast"),
+                Err(error) => return Err(error).context("failed to grow the ballast file"),
             }
         }
         if before < file.metadata()?.len() {
@@ -56,7 +56,7 @@ impl Ballast {
 
 impl Drop for Ballast {
     fn drop(&mut self) {
-        // Truncation frees the blocks at once; XFS frees those of an unlinked file in the background.
+        // Truncation frees the blocks immediately, whereas XFS frees an unlinked file's blocks in the background.
         File::create(&self.0).and_then(|file| file.sync_all()).ok();
         std::fs::remove_file(&self.0).ok();
     }

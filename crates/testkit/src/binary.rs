@@ -1,4 +1,4 @@
-//! Finds the binary `ottla` that belongs to the running tests.
+//! Finds the `ottla` binary for the running tests.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,13 +8,13 @@ use anyhow::{Context, Result, bail};
 
 static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
 
-/// Sets the binary for the rest of this process; only the first call counts.
+/// Sets the binary for the rest of this process; only the first call has an effect.
 pub fn use_binary(path: PathBuf) {
     CHOSEN.get_or_init(|| path);
 }
 
-/// Path of the binary: chosen by [`use_binary`], or `OTTLA_BIN`, or built once with cargo into the target folder of
-/// this test.
+/// The path of the binary: the one set by [`use_binary`], else `OTTLA_BIN`, else built once with cargo into this test's
+/// target directory.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     if let Some(path) = CHOSEN.get() {
@@ -27,7 +27,7 @@ pub fn ottla_binary() -> Result<PathBuf> {
     built.clone().map_err(anyhow::Error::msg)
 }
 
-/// The target folder above the running test program (`target/debug/deps/name`).
+/// The target directory that contains the running test binary (`target/debug/deps/name`).
 pub(crate) fn target_folder() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     let profile = own.ancestors().find(|a| a.join("deps").is_dir() || a.ends_with("debug"));
@@ -42,10 +42,10 @@ fn build() -> Result<PathBuf> {
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .env("CARGO_TARGET_DIR", &target)
         .status()
-        .context("cannot start cargo")?;
+        .context("failed to start cargo")?;
     let path = target.join("debug/ottla");
     if !status.success() || !path.is_file() {
-        bail!("cargo built no {}", path.display());
+        bail!("cargo failed to build {}", path.display());
     }
     Ok(path)
 }

@@ -1,7 +1,7 @@
-//! A cluster of several nodes with faults, by `ottla dev --nodes N`.
+//! A multi-node cluster with fault injection, run by `ottla dev --nodes N`.
 //!
-//! The nodes are children of that process and end with it. This module orders the faults from it, and asks the nodes
-//! for their state with the binary's own commands.
+//! The nodes are children of that process and exit with it. This module requests faults from that process, and queries
+//! the nodes' state with the binary's own commands.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -18,13 +18,13 @@ use crate::folder::Folder;
 use crate::java::run_bounded;
 use crate::wait::{wait_for, wait_until};
 
-/// Longest wait for a state of the cluster, on a loaded machine.
+/// Timeout for the cluster to reach a state, allowing for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// Time limit of a command.
+/// Timeout of a single command.
 const COMMAND: Duration = Duration::from_secs(40);
 
-/// Bytes of each node's log that a failed test shows.
+/// Number of bytes from the end of each node's log that a failed test prints.
 const TAIL: usize = 6000;
 
 /// A running cluster.
@@ -43,22 +43,22 @@ pub struct PartitionState {
     pub leader: Option<u64>,
     /// Ids of the replicas.
     pub replicas: Vec<u64>,
-    /// Ids of the replicas in sync.
+    /// Ids of the in-sync replicas.
     pub isr: Vec<u64>,
 }
 
 impl Cluster {
-    /// Starts so many nodes, each of them broker and controller; `overrides` are `KEY=VALUE` for all of them.
+    /// Starts `nodes` combined broker and controller nodes; `overrides` are `KEY=VALUE` configs for all of them.
     pub fn start(nodes: u32, overrides: &[&str]) -> Result<Self> {
         Self::start_apart(nodes, 0, overrides)
     }
 
-    /// As [`Self::start`], with separate brokers and controllers; the controllers have the higher ids.
+    /// Like [`Self::start`], with separate brokers and controllers; the controllers have the higher ids.
     pub fn start_apart(brokers: u32, controllers: u32, overrides: &[&str]) -> Result<Self> {
         Self::start_in(Folder::new("cluster")?, (brokers, controllers), overrides)
     }
 
-    /// As [`Self::start`], with one node for each of these folders, which keeps its data there. They may be on
+    /// Like [`Self::start`], with one node per directory, which holds that node's data. The directories may be on
     /// different disks.
     pub fn start_on(disks: &[&Path], overrides: &[&str]) -> Result<Self> {
         let folder = Folder::new("cluster")?;
@@ -92,17 +92,17 @@ impl Cluster {
         self.of(node)["bootstrap"].as_str().unwrap_or_default()
     }
 
-    /// The address at which it takes orders.
+    /// The address of the fault injection endpoint.
     pub fn faults(&self) -> &str {
         self.dev.ready["faults"].as_str().unwrap_or_default()
     }
 
-    /// Id of the cluster.
+    /// The cluster id.
     pub fn id(&self) -> &str {
         self.dev.ready["cluster_id"].as_str().unwrap_or_default()
     }
 
-    /// What `ottla dev` printed about a node when it was ready: `http`, `controller`, `folder` and more.
+    /// The details that `ottla dev` printed about a node when it was ready, such as `http` and `controller`.
     pub fn of(&self, node: u64) -> &Value {
         let nodes = self.dev.ready["nodes"].as_array().into_iter().flatten();
         nodes.into_iter().find(|it| it["id"] == node).unwrap_or(&Value::Null)
@@ -119,15 +119,17 @@ impl Cluster {
         self.dev.process.kill9()
     }
 
-    /// Orders a fault from `ottla dev`, such as `cut/1/2` or `heal`; returns the state of the nodes afterwards.
+    /// Requests a fault from `ottla dev`, such as `cut/1/2` or `heal`; returns the resulting state of the nodes.
     pub fn order(&self, path: &str) -> Result<Value> {
-        let address = self.dev.ready["faults"].as_str().context("it takes no orders")?;
+        let address = self.dev.ready["faults"]
+            .as_str()
+            .context("the cluster has no fault injection endpoint")?;
         let (status, body) = http(address, "POST", &format!("/{path}"))?;
         ensure!(status == 200, "{path}: {status} {body}");
         Ok(serde_json::from_str(&body)?)
     }
 
-    /// Kills a node at once (SIGKILL).
+    /// Kills a node (SIGKILL).
     pub fn kill9(&self, node: u64) -> Result<()> {
         self.order(&format!("kill/{node}")).map(drop)
     }
@@ -142,7 +144,7 @@ impl Cluster {
         self.order(&format!("continue/{node}")).map(drop)
     }
 
-    /// Stops a node with SIGTERM and waits for its end.
+    /// Stops a node with SIGTERM and waits for it to exit.
     pub fn stop_node(&self, node: u64) -> Result<()> {
         self.order(&format!("stop/{node}"))?;
         wait_until("the node to stop", LIMIT, || {
@@ -152,14 +154,14 @@ impl Cluster {
         })
     }
 
-    /// The process id of a node, while it runs.
+    /// The process id of a node, if it is running.
     pub fn pid(&self, node: u64) -> Option<u32> {
         let state = self.order("").ok()?;
         let found = state["nodes"].as_array()?.iter().find(|it| it["id"] == node)?;
         found["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok())
     }
 
-    /// Starts a node again, without waiting for it.
+    /// Restarts a stopped node, without waiting for it to be ready.
     pub fn start_node(&self, node: u64) -> Result<()> {
         self.order(&format!("start/{node}")).map(drop)
     }
@@ -170,7 +172,7 @@ impl Cluster {
         http(address, "GET", "/readyz").is_ok_and(|(status, _)| status == 200)
     }
 
-    /// The response of a node's `ottla.http.listener` at a path such as `/metrics`.
+    /// Fetches a path such as `/metrics` from a node's `ottla.http.listener`, and returns the response body.
     pub fn get(&self, node: u64, path: &str) -> Result<String> {
         let address = self.of(node)["http"].as_str().unwrap_or_default();
         let (status, body) = http(address, "GET", path)?;
@@ -185,12 +187,12 @@ impl Cluster {
         })
     }
 
-    /// Runs a command of the binary against all brokers; it must succeed.
+    /// Runs an `ottla` command with all brokers as bootstrap servers; fails unless the command succeeds.
     pub fn ottla(&self, arguments: &[&str], stdin: &str) -> Result<String> {
         ottla_at(self.bootstrap(), arguments, stdin)
     }
 
-    /// The leader of the metadata quorum, as this broker knows it.
+    /// The leader of the metadata quorum, as reported by `broker`.
     pub fn quorum_leader(&self, asked: u64) -> Option<u64> {
         let arguments = ["--timeout", "5", "quorum", "describe", "-o", "json"];
         let text = ottla_at(self.bootstrap_of(asked), &arguments, "").ok()?;
@@ -202,7 +204,7 @@ impl Cluster {
         self.partitions_at(self.bootstrap(), topic)
     }
 
-    /// As [`Self::partitions`], from the brokers at an address.
+    /// Like [`Self::partitions`], using the given bootstrap servers.
     pub fn partitions_at(&self, bootstrap: &str, topic: &str) -> Result<Vec<PartitionState>> {
         let arguments = ["--timeout", "10", "topic", "describe", topic, "-o", "json"];
         let text = ottla_at(bootstrap, &arguments, "")?;
@@ -230,43 +232,43 @@ impl Cluster {
             let in_sync = !partitions.is_empty() && partitions.iter().all(whole);
             in_sync.then(|| partitions.clone())
         })
-        .with_context(|| format!("last seen of {topic}: {seen:?}"))
+        .with_context(|| format!("last observed state of {topic}: {seen:?}"))
     }
 
-    /// Waits until the first partition of a topic is led by another node than `not`, as `asked` sees it.
+    /// Waits until `broker` reports a leader other than `old_leader` for the first partition of a topic.
     pub fn wait_other_leader(&self, asked: u64, topic: &str, not: u64) -> Result<u64> {
-        wait_for("another leader", LIMIT, || {
+        wait_for("a new leader", LIMIT, || {
             let partitions = self.partitions_at(self.bootstrap_of(asked), topic).ok()?;
             partitions.first()?.leader.filter(|leader| *leader != not)
         })
     }
 
-    /// Stops all nodes and checks that they ended cleanly.
+    /// Stops all nodes and checks that they exited cleanly.
     pub fn stop(mut self) -> Result<()> {
         self.dev.process.terminate()?;
         let status = self.dev.process.wait(LIMIT)?;
-        ensure!(status.code() == Some(0), "the cluster ended with {status}");
+        ensure!(status.code() == Some(0), "the cluster exited with {status}");
         self.is_stopped = true;
         Ok(())
     }
 }
 
-/// Runs a command of the binary against the brokers at an address; it must succeed.
+/// Runs an `ottla` command with the given bootstrap servers; fails unless the command succeeds.
 pub fn ottla_at(bootstrap: &str, arguments: &[&str], stdin: &str) -> Result<String> {
     let mut command = Command::new(ottla_binary()?);
     command.args(["-b", bootstrap]).args(arguments).env_remove("OTTLA_LOG");
     let ran = run_bounded(&mut command, stdin, COMMAND)?;
-    ensure!(ran.code == Some(0), "{arguments:?} ended with {:?}: {}", ran.code, ran.stderr);
+    ensure!(ran.code == Some(0), "{arguments:?} exited with {:?}: {}", ran.code, ran.stderr);
     Ok(ran.stdout)
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Stopped cleanly if there is time: killed nodes might still write while the folder is deleted.
+        // Try a clean shutdown first: killed nodes might still be writing while the directory is deleted.
         if self.dev.process.ended().is_none() && self.dev.process.terminate().is_ok() {
             self.dev.process.wait(LIMIT).ok();
         }
-        // Only a test that fails ends without `stop`: it panics or returns an error.
+        // Only a failing test, which panics or returns an error, drops the cluster without calling `stop`.
         if self.is_stopped {
             return;
         }
@@ -278,14 +280,14 @@ impl Drop for Cluster {
     }
 }
 
-/// Status and body of a request without a body.
+/// Sends an HTTP request without a body, and returns the response status and body.
 fn http(address: &str, method: &str, path: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(COMMAND))?;
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no head")?;
-    let status = head.split(' ').nth(1).context("no status")?.parse()?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("incomplete HTTP response header")?;
+    let status = head.split(' ').nth(1).context("HTTP response has no status code")?.parse()?;
     Ok((status, body.to_owned()))
 }

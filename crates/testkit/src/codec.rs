@@ -1,6 +1,6 @@
-//! Tests for generated code, for all messages of a schema table.
+//! Tests of generated code, covering every message of a schema table.
 //!
-//! A crate passes its table and one [`Codec`] for each message; its `for_each_message!` makes the list.
+//! A crate passes its table and one [`Codec`] per message; its `for_each_message!` macro builds the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -10,32 +10,32 @@ use crate::seed::{Random, Replay, cases, seed};
 use crate::wire::Shape;
 use ottla_schema::Message;
 
-/// Decodes bytes in a version, and returns the `Debug` text of the value and its encoded bytes.
+/// Decodes bytes in the given version, and returns the value's `Debug` output and its re-encoded bytes.
 pub type Recode = fn(Vec<u8>, i16) -> Result<Recoded, String>;
 
-/// A value that was decoded and encoded again.
+/// A value that was decoded and re-encoded.
 #[derive(Clone, Debug)]
 pub struct Recoded {
-    /// `{:?}` of the value.
+    /// The value's `{:?}` output.
     pub debug: String,
-    /// The value, written in the same version.
+    /// The value, re-encoded in the same version.
     pub bytes: Vec<u8>,
 }
 
-/// One generated message.
+/// The generated codec of one message.
 #[derive(Clone, Copy, Debug)]
 pub struct Codec {
     /// Name in the schema.
     pub name: &'static str,
     /// Lowest and highest version.
     pub versions: (i16, i16),
-    /// Decodes all of the bytes and encodes the value again.
+    /// Decodes the entire input and re-encodes the value.
     pub recode: Recode,
-    /// Decodes only the start of the bytes; returns whether that was possible.
+    /// Decodes a message from the start of the input, ignoring trailing bytes; returns whether it succeeded.
     pub decode: fn(bytes::Bytes, i16) -> bool,
 }
 
-/// The messages of a table with their codecs.
+/// The messages of a schema table with their codecs.
 #[derive(Debug)]
 pub struct Table {
     rows: Vec<(Message, Codec)>,
@@ -53,13 +53,13 @@ impl Table {
         for table in tables {
             for message in ottla_schema::parse(table).expect("the schema table is well formed") {
                 let codec = left.remove(message.name.as_str());
-                let codec = codec.unwrap_or_else(|| panic!("{} has no code", message.name));
+                let codec = codec.unwrap_or_else(|| panic!("{} has no codec", message.name));
                 let versions = (message.versions.low, message.versions.high);
                 assert_eq!(codec.versions, versions, "versions of {}", message.name);
                 rows.push((message, codec));
             }
         }
-        assert!(left.is_empty(), "not in the table: {:?}", left.keys());
+        assert!(left.is_empty(), "codecs missing from the schema table: {:?}", left.keys());
         Self { rows }
     }
 
@@ -71,11 +71,11 @@ impl Table {
         })
     }
 
-    /// Decodes `values` random values of every message and version from bytes that the interpreter of the schema has
-    /// written. The value and its encoding must be the same. The default value is among them.
+    /// Round-trips `values` values per message and version: the default value and random ones, encoded by the schema
+    /// interpreter. The decoded value and its re-encoding must match the interpreter's.
     ///
     /// # Panics
-    /// With the first difference, and the command that repeats it.
+    /// On the first mismatch, printing the command that reproduces it.
     pub fn check_round_trips(&self, package: &str, values: u64) {
         let (seed, values) = (seed(1), cases(values));
         let _replay = Replay::with(format!(
@@ -95,10 +95,10 @@ impl Table {
         }
     }
 
-    /// A version below the lowest or above the highest is an error, not a panic.
+    /// Checks that a version outside the supported range causes an error, not a panic.
     ///
     /// # Panics
-    /// If one is accepted.
+    /// If such a version is accepted.
     pub fn check_foreign_versions(&self) {
         for (message, codec) in &self.rows {
             for version in [message.versions.low - 1, message.versions.high + 1, i16::MIN, i16::MAX]
@@ -109,19 +109,19 @@ impl Table {
         }
     }
 
-    /// Decodes lines of `message version hex`, which Kafka has written, and encodes the same bytes. Every message must
-    /// be there except those of `absent`, which that version of Kafka does not have.
+    /// Decodes `message version hex` lines written by Kafka, and checks that they re-encode to the same bytes. Every
+    /// message must be covered except those in `absent`, which that Kafka version lacks.
     ///
     /// # Panics
-    /// With the first difference.
+    /// On the first mismatch.
     pub fn check_golden(&self, golden: &str, absent: &[&str]) {
         let mut unseen: BTreeSet<&str> = self.rows.iter().map(|row| row.0.name.as_str()).collect();
         for line in golden.lines().filter(|line| !line.starts_with('#')) {
             let words: Vec<&str> = line.split(' ').collect();
-            let [name, version, hex] = words[..] else { panic!("malformed: {line}") };
+            let [name, version, hex] = words[..] else { panic!("malformed golden line: {line}") };
             let row = self.rows.iter().find(|(message, _)| message.name == name);
-            let (_, codec) = row.unwrap_or_else(|| panic!("no message {name}"));
-            let recoded = (codec.recode)(from_hex(hex), version.parse().expect("a version"))
+            let (_, codec) = row.unwrap_or_else(|| panic!("unknown message {name}"));
+            let recoded = (codec.recode)(from_hex(hex), version.parse().expect("numeric version"))
                 .unwrap_or_else(|error| panic!("{name} v{version}: {error}"));
             assert_eq!(to_hex(&recoded.bytes), hex, "{name} v{version}: {}", recoded.debug);
             unseen.remove(name);
@@ -129,20 +129,20 @@ impl Table {
         assert_eq!(unseen, absent.iter().copied().collect(), "messages without golden bytes");
     }
 
-    /// Decodes `count` damaged encodings, spread over all messages and versions. A decoder must not panic, and never
-    /// take more memory than the input and `limit` bytes. [`Memory`] must be the test's allocator.
+    /// Decodes `count` corrupt encodings, spread over all messages and versions. A decoder must not panic, or use more
+    /// memory than the input size plus `limit` bytes. [`Memory`] must be the test's global allocator.
     ///
     /// # Panics
-    /// If a decoder panics or takes more memory; the message has the command that repeats it.
+    /// If a decoder panics or uses too much memory, printing the command that reproduces it.
     pub fn check_damaged(&self, package: &str, count: u64, limit: usize) {
         let (seed, count) = (seed(2), cases(count));
         let _replay = Replay::with(format!(
-            "OTTLA_SEED={seed} OTTLA_CASES={count} cargo test -p {package} damaged"
+            "OTTLA_SEED={seed} OTTLA_CASES={count} cargo test -p {package} corrupt"
         ));
         assert_ne!(
             Memory::measure(|| vec![1_u8; 64]).1.peak,
             0,
-            "the counting allocator is missing"
+            "the counting allocator is not installed"
         );
         let mut random = Random::new(seed);
         let mut refused = 0;
@@ -158,8 +158,8 @@ impl Table {
                 if tried < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
         }
-        // If few inputs are refused, the damage was not effective.
-        assert!(refused > tried / 10, "{refused} of {tried} refused");
+        // If few inputs are rejected, the corruption was not effective.
+        assert!(refused > tried / 10, "only {refused} of {tried} corrupt inputs were rejected");
     }
 
     fn try_damaged(
@@ -176,7 +176,7 @@ impl Table {
         let (read, taken) = Memory::measure(|| (codec.decode)(frame.clone(), shape.version));
         assert!(
             taken.peak <= frame.len() + limit,
-            "{} v{} took {taken:?} for {} bytes: {}",
+            "{} v{} allocated {taken:?} for {} bytes: {}",
             codec.name,
             shape.version,
             frame.len(),
@@ -186,7 +186,7 @@ impl Table {
     }
 }
 
-/// Truncates, overwrites, inserts or duplicates bytes, often with bytes that make lengths huge.
+/// Truncates, overwrites, inserts or appends bytes, often with values that make lengths huge.
 fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
     for _ in 0..=random.below(3) {
         let at = random.index(bytes.len() + 1);
@@ -215,7 +215,7 @@ fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
                 bytes.splice(at..end, new.iter().copied());
             }
             _ => {
-                // A long tail, so that the input has room for a count that is too large.
+                // Append a long tail, so that an oversized count still fits the input.
                 let fill = *random.choose(&[0x00, 0x01, 0x02, 0xff]);
                 let len = random.index(4096);
                 bytes.resize(bytes.len() + len, fill);
@@ -224,15 +224,15 @@ fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
     }
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Hexadecimal digits as bytes.
+/// Decodes a hexadecimal string.
 ///
 /// # Panics
-/// If the text has other characters.
+/// If the string contains other characters.
 pub fn from_hex(text: &str) -> Vec<u8> {
     let digits = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).expect("hexadecimal digits");
     (0..text.len()).step_by(2).map(digits).collect()

@@ -16,7 +16,7 @@ impl DescriptorLimit {
     /// Sets the limit to the number of open descriptors plus `headroom`, which may be negative.
     pub fn lower(pid: u32, headroom: i64) -> Result<Self> {
         let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64;
-        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("process id")?;
+        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("invalid process id")?;
         // The child has inherited the hard limit of this process.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let lowered = Rlimit { current: Some(open.saturating_add_signed(headroom)), maximum };
@@ -24,7 +24,7 @@ impl DescriptorLimit {
         Ok(Self { pid, previous })
     }
 
-    /// Restores the previous limit. The process must not have been collected since.
+    /// Restores the previous limit. The process must not have been reaped in the meantime.
     pub fn restore(self) -> Result<()> {
         prlimit(Some(self.pid), Resource::Nofile, self.previous).map(drop).context("prlimit")
     }

@@ -1,4 +1,4 @@
-//! A throw-away node, by `ottla dev`, as a test of another project would use it.
+//! A throwaway node run by `ottla dev`, as another project's tests would use it.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::folder::Folder;
 use crate::process::Process;
 use crate::wait::wait_for;
 
-/// Longest wait for a node to be ready, on a loaded machine.
+/// Timeout for a node to become ready, allowing for a loaded machine.
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
 /// A running `ottla dev --format json`.
@@ -19,24 +19,24 @@ const READY_LIMIT: Duration = Duration::from_secs(20);
 pub struct DevNode {
     /// The process.
     pub process: Process,
-    /// The line of JSON it printed when it was ready.
+    /// The JSON line that it printed when it was ready.
     pub ready: Value,
     _folder: Folder,
 }
 
 impl DevNode {
-    /// Starts a node with these further arguments, and waits for its line of JSON.
+    /// Starts a node with these extra arguments, and waits for its JSON ready line.
     pub fn start(arguments: &[&str]) -> Result<Self> {
         Self::start_within(arguments, READY_LIMIT)
     }
 
-    /// As [`Self::start`], with another time limit.
+    /// Like [`Self::start`], with a custom timeout.
     pub(crate) fn start_within(arguments: &[&str], limit: Duration) -> Result<Self> {
         let folder = Folder::new("dev")?;
         let mut command = Command::new(ottla_binary()?);
         command.args(["dev", "--format", "json"]).args(arguments);
         let mut process = Process::start(&mut command, &folder.path().join("log"))?;
-        let ready = wait_for("the line of JSON", limit, || {
+        let ready = wait_for("the JSON ready line", limit, || {
             let output = process.output();
             let whole_lines = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
             let line = whole_lines.lines().find_map(|l| {
@@ -49,7 +49,7 @@ impl DevNode {
         });
         let ready = ready
             .with_context(|| process.tail())?
-            .with_context(|| format!("it ended: {}", process.tail()))?;
+            .with_context(|| format!("`ottla dev` exited: {}", process.tail()))?;
         Ok(Self { process, ready, _folder: folder })
     }
 

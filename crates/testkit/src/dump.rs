@@ -1,33 +1,34 @@
-//! Examples in the pages about formats: hex dumps in which every field has its name.
+//! Annotated hex dumps for the examples in `docs/formats`.
 //!
-//! A page has a dump between two comments that name it. Tests make the same bytes with the product's code and compare.
+//! Each dump in a page sits between two comments that name it. Tests produce the same bytes with production code and
+//! compare the dumps.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// How a field is stored. Numbers are signed and big-endian.
+/// How a field is encoded. Integers are signed and big-endian.
 #[derive(Clone, Copy, Debug)]
 pub enum Form {
-    /// A number of this many bytes, at most eight.
+    /// An integer of this many bytes, at most eight.
     Int(usize),
-    /// A number of variable length, zigzag: seven bits a byte, the lowest first.
+    /// A zigzag varint: seven bits per byte, least significant first.
     Varint,
-    /// The same without a sign.
+    /// An unsigned varint.
     Uvarint,
-    /// Bytes that the dump only shows.
+    /// This many raw bytes, which the dump does not decode.
     Bytes(usize),
     /// Text of this many bytes.
     Text(usize),
-    /// Text behind its length, two bytes.
+    /// A string with a two-byte length prefix.
     String,
-    /// Text behind its length plus one, an unsigned varint.
+    /// A string prefixed with its length plus one, as an unsigned varint.
     CompactString,
 }
 
-/// Bytes in a row of a dump.
+/// Bytes per row of a dump.
 const ROW: usize = 8;
 
-/// A dump of `bytes`, which must be exactly these fields.
+/// Formats an annotated hex dump of `bytes`, which must consist of exactly these fields.
 pub fn hex_dump(bytes: &[u8], fields: &[(&str, Form)]) -> String {
     let mut text = String::new();
     let mut at = 0;
@@ -41,11 +42,11 @@ pub fn hex_dump(bytes: &[u8], fields: &[(&str, Form)]) -> String {
         }
         at += len;
     }
-    assert_eq!(at, bytes.len(), "bytes without a name:\n{text}");
+    assert_eq!(at, bytes.len(), "bytes remain after the last field:\n{text}");
     text
 }
 
-/// Length of the first field of `bytes`, and its value behind a space.
+/// Returns the length of the first field in `bytes`, and its formatted value with a leading space.
 fn read(form: Form, bytes: &[u8]) -> (usize, String) {
     let text = |from: usize, len: usize| {
         (from + len, format!(" \"{}\"", String::from_utf8_lossy(&bytes[from..from + len])))
@@ -69,7 +70,7 @@ fn read(form: Form, bytes: &[u8]) -> (usize, String) {
         Form::String => text(2, usize::from(u16::from_be_bytes([bytes[0], bytes[1]]))),
         Form::CompactString => {
             let (from, len) = uvarint(bytes);
-            text(from, usize::try_from(len).expect("a length") - 1)
+            text(from, usize::try_from(len).expect("length fits in usize") - 1)
         }
     }
 }
@@ -80,21 +81,21 @@ fn uvarint(bytes: &[u8]) -> (usize, u64) {
     (len, parts.fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f)))
 }
 
-/// Compares `dump` with the example of this name in a page of `docs/formats`; `UPDATE_EXPECT=1` writes it there.
+/// Compares `dump` with the named example in a page of `docs/formats`; `UPDATE_EXPECT=1` updates the page instead.
 pub fn check_example(page: &str, name: &str, dump: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/formats").join(page);
-    let old = std::fs::read_to_string(&path).expect("the page is there");
+    let old = std::fs::read_to_string(&path).expect("the page exists");
     let (begin, end) = (format!("<!-- {name}: begin"), format!("<!-- {name}: end -->"));
-    let (before, rest) = old.split_once(&begin).expect("the page has the first comment");
-    let (first, rest) = rest.split_once('\n').expect("the comment ends its line");
-    let (_, after) = rest.split_once(&end).expect("the page has the second comment");
+    let (before, rest) = old.split_once(&begin).expect("the page has the begin comment");
+    let (first, rest) = rest.split_once('\n').expect("a newline follows the begin comment");
+    let (_, after) = rest.split_once(&end).expect("the page has the end comment");
     let new = format!("{before}{begin}{first}\n\n```text\n{dump}```\n\n{end}{after}");
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, new).expect("the page can be written");
+        std::fs::write(&path, new).expect("the page is writable");
     } else {
         assert!(
             old == new,
-            "docs/formats/{page} is old: UPDATE_EXPECT=1 writes it; now it is\n{dump}"
+            "docs/formats/{page} is out of date; run with UPDATE_EXPECT=1 to update it. The current dump is\n{dump}"
         );
     }
 }

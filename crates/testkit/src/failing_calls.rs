@@ -1,6 +1,6 @@
-//! Makes one disk access of a running program fail: one system call returns an error and has no effect.
+//! Injects a disk error into a running program: one system call returns an error and has no effect.
 //!
-//! Until then the program is traced (ptrace). It may be any descendant of the test, and does not notice it.
+//! The program is traced with ptrace until then. It may be any descendant of the test, and does not notice the tracing.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -36,11 +36,12 @@ pub enum DiskCall {
 }
 
 impl DiskCall {
-    /// Each of them.
+    /// All variants.
     pub const ALL: [Self; 6] =
         [Self::Write, Self::Sync, Self::Resize, Self::Open, Self::Rename, Self::Remove];
 
-    /// Numbers of the system calls, and which argument is a path; without one, the first argument is a file descriptor.
+    /// The system call numbers, each with the index of its path argument. With `None`, the first argument is a file
+    /// descriptor.
     fn numbers(self) -> &'static [(i64, Option<usize>)] {
         match self {
             Self::Write => &[
@@ -66,11 +67,11 @@ impl DiskCall {
     }
 }
 
-/// Makes the next such call of a process for a path below `folder` fail with `error` (a number of the system), after
-/// `skipped` successful ones. Returns the path, or none if there was no such call within `limit`.
+/// Makes one such call of a process on a path under `dir` fail with the OS error `error`, after letting `skipped` calls
+/// succeed. Returns the path, or `None` if no such call happened within `timeout`.
 ///
 /// # Errors
-/// The process cannot be traced, or has ended.
+/// The process cannot be traced, or has exited.
 pub fn fail_disk_call(
     pid: u32,
     (call, skipped): (DiskCall, u64),
@@ -78,8 +79,8 @@ pub fn fail_disk_call(
     folder: &Path,
     limit: Duration,
 ) -> Result<Option<PathBuf>> {
-    let code = error.raw_os_error().context("an error of the system")?;
-    // A thread of its own, because the tracing ends with the thread.
+    let code = error.raw_os_error().context("the error must be an OS error")?;
+    // Use a dedicated thread, because tracing stops when that thread exits.
     std::thread::scope(|scope| {
         let tracer = scope.spawn(|| fail_one(pid, (call, skipped), code, folder, limit));
         tracer.join().unwrap_or_else(|_| bail!("the tracer panicked"))
@@ -98,7 +99,7 @@ fn fail_one(
     while attach(pid, &mut threads)? {}
     let mut failing: Option<(Pid, PathBuf)> = None;
     loop {
-        // Other threads of the test may wait for children of their own.
+        // Other threads of the test may be waiting for their own children.
         let flags = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
         let mut signal = None;
         let thread = match waitpid(None, Some(flags))? {
@@ -131,14 +132,14 @@ fn fail_one(
             WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
                 threads.remove(&thread);
                 if u32::try_from(thread.as_raw()) == Ok(pid) {
-                    bail!("the traced process ended");
+                    bail!("the traced process exited");
                 }
                 continue;
             }
             _ => continue,
         };
         match ptrace::syscall(thread, signal) {
-            // The thread has ended, which is reported by an event of its own.
+            // The thread has exited, which a separate event reports.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("PTRACE_SYSCALL"),
         }
@@ -148,7 +149,7 @@ fn fail_one(
     }
 }
 
-/// The path below `folder` that a stopped thread accesses with such a call, if it does.
+/// The path that a stopped thread is accessing, if the call is of this kind and the path is under `dir`.
 fn concerns(pid: u32, thread: Pid, call: DiskCall, folder: &Path) -> Result<Option<PathBuf>> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
     let mut words = line.split_whitespace();
@@ -165,7 +166,7 @@ fn concerns(pid: u32, thread: Pid, call: DiskCall, folder: &Path) -> Result<Opti
     Ok(path.starts_with(folder).then_some(path))
 }
 
-/// A string in the memory of a stopped process.
+/// Reads a NUL-terminated path from the memory of a stopped process.
 fn text_at(pid: u32, address: u64) -> Result<PathBuf> {
     let memory = File::open(format!("/proc/{pid}/mem"))?;
     let mut text = Vec::new();
@@ -179,7 +180,7 @@ fn text_at(pid: u32, address: u64) -> Result<PathBuf> {
     Ok(String::from_utf8_lossy(&text).into_owned().into())
 }
 
-/// Replaces a call that is about to start by one that does not exist.
+/// Skips the system call that is about to start, by giving it an invalid number.
 #[cfg(target_arch = "x86_64")]
 fn forget_call(thread: Pid) -> Result<()> {
     let mut registers = ptrace::getregs(thread)?;
@@ -187,7 +188,7 @@ fn forget_call(thread: Pid) -> Result<()> {
     Ok(ptrace::setregs(thread, registers)?)
 }
 
-/// Sets the result of a call that has ended.
+/// Makes the system call that just finished return the error `code`.
 #[cfg(target_arch = "x86_64")]
 fn answer(thread: Pid, code: i32) -> Result<()> {
     let mut registers = ptrace::getregs(thread)?;
@@ -197,12 +198,12 @@ fn answer(thread: Pid, code: i32) -> Result<()> {
 
 #[cfg(not(target_arch = "x86_64"))]
 fn forget_call(_: Pid) -> Result<()> {
-    bail!("registers of this processor are not known here")
+    bail!("system call injection is not supported on this CPU architecture")
 }
 
 #[cfg(not(target_arch = "x86_64"))]
 fn answer(_: Pid, _: i32) -> Result<()> {
-    bail!("registers of this processor are not known here")
+    bail!("system call injection is not supported on this CPU architecture")
 }
 
 #[cfg(test)]
@@ -222,13 +223,13 @@ mod tests {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(&file);
         let process = Process::start(&mut shell, &folder.path().join("log")).unwrap();
-        wait_until("a line", Duration::from_secs(10), || file.exists()).unwrap();
+        wait_until("the first line", Duration::from_secs(10), || file.exists()).unwrap();
         let full = io::Error::from_raw_os_error(libc::ENOSPC);
         let limit = Duration::from_secs(10);
         let failed = fail_disk_call(process.pid(), (DiskCall::Write, 3), full, &file, limit);
         assert_eq!(failed.unwrap(), Some(file.clone()));
-        // Shells word the error of a full disk differently.
-        wait_until("a complaint", limit, || process.output().contains("error")).unwrap();
+        // The disk-full message differs between shells.
+        wait_until("an error message", limit, || process.output().contains("error")).unwrap();
         let before = file.metadata().unwrap().len();
         wait_until("more lines", limit, || before + 2 < file.metadata().unwrap().len()).unwrap();
         assert_eq!(process.output().lines().count(), 1, "{}", process.output());

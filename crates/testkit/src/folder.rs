@@ -1,4 +1,4 @@
-//! A temporary folder that is deleted with its value, but kept if the test fails.
+//! A temporary directory that is deleted on drop, but kept if the test panics.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,19 +7,19 @@ use anyhow::{Context, Result};
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A folder of its own below the system's temporary folder.
+/// A unique directory under the system's temporary directory.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
 }
 
 impl Folder {
-    /// Creates a folder; `name` is a part of its path.
+    /// Creates a directory whose name includes `name`.
     pub fn new(name: &str) -> Result<Self> {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path =
             std::env::temp_dir().join(format!("ottla-{name}-{}-{number}", std::process::id()));
-        // A folder of an older process with the same id is deleted.
+        // Delete a leftover directory of an earlier process with the same pid.
         if path.exists() {
             std::fs::remove_dir_all(&path)?;
         }
@@ -27,7 +27,7 @@ impl Folder {
         Ok(Self { path })
     }
 
-    /// Its path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -36,7 +36,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if std::thread::panicking() || std::env::var_os("OTTLA_KEEP").is_some() {
-            eprintln!("kept: {}", self.path.display());
+            eprintln!("kept temporary directory {}", self.path.display());
             return;
         }
         std::fs::remove_dir_all(&self.path).ok();

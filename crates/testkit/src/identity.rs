@@ -1,6 +1,6 @@
-//! An identity provider on this machine, for logins with OAUTHBEARER: it signs tokens and publishes its keys.
+//! A local identity provider for OAUTHBEARER authentication: it signs tokens and publishes its keys.
 //!
-//! It answers `GET /keys` with its keys and `POST /token` with a token for one of its clients, and can be made to fail.
+//! It serves its JWKS at `GET /keys` and issues tokens to its clients at `POST /token`, and can be made to fail.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -15,10 +15,10 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-/// The audience of the tokens that clients get.
+/// The audience of issued tokens.
 const AUDIENCE: &str = "kafka";
 
-/// A provider that ends with its value.
+/// An identity provider that stops when it is dropped.
 #[derive(Debug)]
 pub struct IdentityProvider {
     address: String,
@@ -29,18 +29,18 @@ pub struct IdentityProvider {
 struct Shared {
     key: EcdsaKeyPair,
     key_id: u32,
-    /// Passwords of clients.
+    /// Client secrets by client id.
     clients: BTreeMap<String, String>,
     is_down: bool,
     is_over: bool,
     /// Number of requests by path.
     requests: BTreeMap<String, usize>,
-    /// How long tokens are valid that clients get.
+    /// The lifetime of issued tokens.
     life: Duration,
 }
 
 impl IdentityProvider {
-    /// Starts a provider that knows these clients by name and password.
+    /// Starts a provider with these clients, given as id and secret.
     pub fn start(clients: &[(&str, &str)]) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
@@ -60,34 +60,34 @@ impl IdentityProvider {
                 if locked(&served).is_over {
                     return;
                 }
-                // A client that goes away is its own affair.
+                // Errors such as a client disconnect are ignored.
                 let _ = serve(stream, &served);
             }
         });
         Ok(Self { address, shared })
     }
 
-    /// Where its keys are.
+    /// The URL of the JWKS endpoint.
     pub fn keys_url(&self) -> String {
         format!("http://{}/keys", self.address)
     }
 
-    /// The document with its keys.
+    /// The JWKS document.
     pub fn keys(&self) -> String {
         locked(&self.shared).keys().to_string()
     }
 
-    /// Where clients get tokens.
+    /// The URL of the token endpoint.
     pub fn token_url(&self) -> String {
         format!("http://{}/token", self.address)
     }
 
-    /// A signed token for this user, with other or further claims.
+    /// Signs a token for this user; `claims` override or extend the default claims.
     pub fn token(&self, user: &str, claims: &Value) -> Result<String> {
         locked(&self.shared).token(user, claims)
     }
 
-    /// Signs with another key from now on, and publishes that one only.
+    /// Rotates the signing key, and publishes only the new key.
     pub fn change_key(&self) -> Result<()> {
         let mut shared = locked(&self.shared);
         shared.key = new_key()?;
@@ -95,17 +95,17 @@ impl IdentityProvider {
         Ok(())
     }
 
-    /// Closes connections without an answer, or answers again.
+    /// While down, the provider closes connections without a response.
     pub fn set_down(&self, is_down: bool) {
         locked(&self.shared).is_down = is_down;
     }
 
-    /// How long tokens are valid that clients get from now on.
+    /// Sets the lifetime of tokens issued from now on.
     pub fn set_life(&self, life: Duration) {
         locked(&self.shared).life = life;
     }
 
-    /// Number of requests so far for `/keys` or `/token`, also of those without an answer.
+    /// Number of requests so far for `/keys` or `/token`, including those that got no response.
     pub fn requests(&self, path: &str) -> usize {
         locked(&self.shared).requests.get(path).copied().unwrap_or(0)
     }
@@ -114,7 +114,7 @@ impl IdentityProvider {
 impl Drop for IdentityProvider {
     fn drop(&mut self) {
         locked(&self.shared).is_over = true;
-        // Wakes the thread, which ends then.
+        // Wake the server thread so that it exits.
         drop(TcpStream::connect(&self.address));
     }
 }
@@ -126,7 +126,7 @@ fn locked(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 fn new_key() -> Result<EcdsaKeyPair> {
     let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
     let pair = EcdsaKeyPair::generate_pkcs8(algorithm, &random);
-    let pair = pair.map_err(|_| anyhow!("no key can be made"))?;
+    let pair = pair.map_err(|_| anyhow!("failed to generate a key"))?;
     EcdsaKeyPair::from_pkcs8(algorithm, pair.as_ref(), &random).map_err(|error| anyhow!("{error}"))
 }
 
@@ -135,7 +135,8 @@ fn serve(mut stream: TcpStream, shared: &Mutex<Shared>) -> Result<()> {
     let (mut request, mut part) = (Vec::new(), [0; 4096]);
     let (head, form) = loop {
         let read = stream.read(&mut part)?;
-        request.extend_from_slice(part.get(..read).context("more than was asked for")?);
+        request
+            .extend_from_slice(part.get(..read).context("read more bytes than the buffer holds")?);
         let text = String::from_utf8_lossy(&request).into_owned();
         let whole = text.split_once("\r\n\r\n").and_then(|(head, form)| {
             let length = header(head, "content-length").unwrap_or("0").parse().unwrap_or(0);
@@ -196,11 +197,11 @@ impl Shared {
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
         let signed = format!("{}.{}", part(&header), part(&all));
         let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes());
-        let signature = signature.map_err(|_| anyhow!("the token cannot be signed"))?;
+        let signature = signature.map_err(|_| anyhow!("failed to sign the token"))?;
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// The answer to a client that shows its credentials.
+    /// Handles a client credentials grant, and returns the response status and body.
     fn grant(&self, head: &str, form: &str) -> Result<(&'static str, Value)> {
         let basic = header(head, "authorization").and_then(|text| text.strip_prefix("Basic "));
         let pair = basic.and_then(|text| STANDARD.decode(text).ok());

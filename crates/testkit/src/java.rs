@@ -20,16 +20,16 @@ pub struct Java {
     flags: Vec<String>,
 }
 
-/// Flags for short programs: a quick start, one core and little memory.
+/// JVM flags for short-lived programs: fast startup, one core and little memory.
 const QUICK_START: [&str; 4] =
     ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx512m"];
 
-/// Flags for a Kafka broker in tests, of which many run at the same time.
+/// JVM flags for Kafka brokers in tests, many of which run at the same time.
 pub(crate) const SMALL_BROKER: [&str; 3] =
     ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
-/// Archives of classes that the virtual machine has already loaded and verified (class data sharing). Without them,
-/// half of a short program's time goes into that.
+/// Class data sharing archives, which contain classes that the JVM has already loaded and verified. Without them, a
+/// short-lived program spends half its time on that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SharedClasses {
     Broker,
@@ -39,7 +39,7 @@ pub(crate) enum SharedClasses {
 /// Output and exit code of a program.
 #[derive(Clone, Debug)]
 pub struct Ran {
-    /// Exit code; none if a signal ended it.
+    /// The exit code; `None` if a signal killed the program.
     pub code: Option<i32>,
     /// Standard output.
     pub stdout: String,
@@ -53,7 +53,7 @@ impl Java {
         Self::with_jars(peers_folder().join("java/libs"))
     }
 
-    /// As [`Self::find`], with the jars of this folder.
+    /// Like [`Self::find`], with the jars in this directory.
     pub(crate) fn with_jars(libs: PathBuf) -> Result<Self> {
         let jars = std::fs::read_dir(&libs).map_or(0, Iterator::count);
         if jars == 0 {
@@ -66,21 +66,21 @@ impl Java {
                 .stderr(Stdio::null())
                 .status();
             if !found.is_ok_and(|s| s.success()) {
-                bail!("{program} is not on the path");
+                bail!("{program} is not on the PATH");
             }
         }
         Ok(Self { libs, flags: QUICK_START.map(String::from).to_vec() })
     }
 
-    /// Uses other flags of the virtual machine than those for a quick start.
+    /// Replaces the default fast-startup JVM flags.
     #[must_use]
     pub fn with_flags(mut self, flags: &[&str]) -> Self {
         self.flags = flags.iter().map(|f| (*f).to_string()).collect();
         self
     }
 
-    /// The class path: Kafka's jars, then `own` folders. In this order, because an archive of classes works only if the
-    /// class path starts with the one that it was written for.
+    /// The class path: Kafka's jars, then `extra_dirs`. The order matters, because a class archive works only if the
+    /// class path starts with the one that it was created for.
     pub fn class_path(&self, own: &[&Path]) -> String {
         let mut parts = vec![format!("{}/*", self.libs.display())];
         parts.extend(own.iter().map(|p| p.display().to_string()));
@@ -95,17 +95,17 @@ impl Java {
         self.libs.with_file_name(name)
     }
 
-    /// Flags that use the archive of classes, if it exists.
+    /// The JVM flags that use the class archive, if it exists.
     pub(crate) fn sharing(&self, of: SharedClasses) -> Vec<String> {
         let file = self.shared_classes(of);
         if !file.is_file() {
             return Vec::new();
         }
-        // An archive that does not fit any more is ignored, without a message.
+        // An outdated archive is silently ignored.
         vec![format!("-XX:SharedArchiveFile={}", file.display()), "-Xlog:disable".to_owned()]
     }
 
-    /// Lets a broker and a tool write their archives of classes, unless these are newer than the jars.
+    /// Runs a broker and a tool to create their class archives, unless the archives are newer than the jars.
     pub fn share_classes(&self) -> Result<()> {
         let [broker, tools] =
             [SharedClasses::Broker, SharedClasses::Tools].map(|of| self.shared_classes(of));
@@ -125,7 +125,7 @@ impl Java {
         Ok(())
     }
 
-    /// A command that starts a main class.
+    /// Builds a command that runs a main class.
     pub fn command(&self, own: &[&Path], main: &str) -> Command {
         let mut command = Command::new("java");
         command.args(&self.flags);
@@ -136,12 +136,12 @@ impl Java {
         command
     }
 
-    /// Runs one of Kafka's tools to its end and returns its output.
+    /// Runs one of Kafka's tools to completion and returns its output.
     pub fn run(&self, main: &str, arguments: &[&str], stdin: &str, limit: Duration) -> Result<Ran> {
         run_bounded(self.command(&[], main).args(arguments), stdin, limit)
     }
 
-    /// Compiles every source of `from` into `to`, unless the same sources were compiled already.
+    /// Compiles all sources in `from` into `to`, unless the same sources were already compiled.
     pub fn compile(&self, from: &Path, to: &Path) -> Result<()> {
         let mut sources: Vec<PathBuf> =
             std::fs::read_dir(from)?.map(|e| e.map(|e| e.path())).collect::<Result<_, _>>()?;
@@ -167,7 +167,7 @@ impl Java {
     }
 }
 
-/// Runs any program to its end, at most for `limit`.
+/// Runs a program to completion, and kills it if it exceeds `timeout`.
 pub fn run_bounded(command: &mut Command, stdin: &str, limit: Duration) -> Result<Ran> {
     // Files instead of pipes, because a full pipe would block the child.
     let folder = Folder::new("run")?;
@@ -179,8 +179,8 @@ pub fn run_bounded(command: &mut Command, stdin: &str, limit: Duration) -> Resul
         .stdout(File::create(&out)?)
         .stderr(File::create(&err)?)
         .spawn()
-        .with_context(|| format!("cannot start {}", command.get_program().display()))?;
-    let ended = wait_for("a program to end", limit, || child.try_wait().transpose());
+        .with_context(|| format!("failed to start {}", command.get_program().display()))?;
+    let ended = wait_for("the program to exit", limit, || child.try_wait().transpose());
     let read = |path: &Path| {
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     };

@@ -1,10 +1,12 @@
-//! Helpers for tests: seeds that replay, bounded waits, and the real programs as child processes.
+//! Test helpers: reproducible seeds, waits with timeouts, and the real programs as child processes.
 //!
-//! Not part of any release. Tests of any crate may use it. Of Ottla's crates it uses only the parser of the
-//! schema tables, so it controls the binary `ottla` and Apache Kafka only as a user does: with files, arguments, signals
-//! and sockets.
-#![allow(clippy::print_stderr, reason = "says which seed failed and which peer is missing")]
-#![allow(clippy::indexing_slicing, reason = "reads what the kernel and our own programs print")]
+//! Not part of any release. Tests of any crate may use it. Its only Ottla dependency is the schema table parser, so it
+//! controls the `ottla` binary and Apache Kafka only as a user would: through files, arguments, signals and sockets.
+#![allow(clippy::print_stderr, reason = "reports failing seeds and missing peers")]
+#![allow(
+    clippy::indexing_slicing,
+    reason = "parses only output from the kernel and our own programs"
+)]
 
 mod ballast;
 mod binary;

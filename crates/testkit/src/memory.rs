@@ -1,6 +1,6 @@
-//! Measures how much memory a piece of code takes, with an allocator that counts by thread.
+//! Measures the memory that a piece of code uses, with an allocator that keeps per-thread counts.
 //!
-//! A test binary installs it: `#[global_allocator] static MEMORY: Memory = Memory;`.
+//! A test binary installs it: `#[global_allocator] static MEMORY: CountingAllocator = CountingAllocator;`.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -13,30 +13,30 @@ thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Number of allocations of all threads.
+/// Number of allocations by all threads.
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-/// Bytes of these allocations.
+/// Total bytes allocated by all threads.
 static ALLOCATED: AtomicU64 = AtomicU64::new(0);
-/// Bytes that were freed.
+/// Total bytes freed by all threads.
 static FREED: AtomicU64 = AtomicU64::new(0);
 
-/// The system's allocator, which also counts the memory that the running thread holds.
+/// A wrapper around the system allocator that counts each thread's allocations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memory;
 
-/// Memory that a piece of code has taken.
+/// The memory that a piece of code allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// Maximum number of bytes that it held at one time, beyond those that were held before.
+    /// Peak number of live bytes, above the level at the start.
     pub peak: usize,
-    /// Its largest single allocation, in bytes.
+    /// The largest single allocation, in bytes.
     pub largest: usize,
     /// Number of allocations.
     pub count: u64,
 }
 
 impl Memory {
-    /// Runs `code` on this thread and returns what it took; all zero unless [`Memory`] is installed.
+    /// Runs `code` on this thread and returns its result and allocations; all zero unless [`Memory`] is installed.
     pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Taken) {
         let before = LIVE.get();
         PEAK.set(before);
@@ -47,12 +47,12 @@ impl Memory {
         (value, Taken { peak, largest, count: COUNT.get() })
     }
 
-    /// Number of allocations of all threads so far, and their bytes; zero unless [`Memory`] is installed.
+    /// The number and total bytes of allocations by all threads so far; zero unless [`Memory`] is installed.
     pub fn allocations() -> (u64, u64) {
         (ALLOCATIONS.load(Ordering::Relaxed), ALLOCATED.load(Ordering::Relaxed))
     }
 
-    /// Bytes that all threads together hold; zero unless [`Memory`] is installed.
+    /// Bytes currently allocated by all threads; zero unless [`Memory`] is installed.
     pub fn held() -> u64 {
         ALLOCATED.load(Ordering::Relaxed).saturating_sub(FREED.load(Ordering::Relaxed))
     }
@@ -70,13 +70,13 @@ fn took(bytes: usize) {
 
 fn gave(bytes: usize) {
     FREED.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
-    // Memory of other threads may be freed here, so the count is only exact within a thread.
+    // A thread may free another thread's memory, so the count is exact only for memory that stays on one thread.
     LIVE.set(LIVE.get().saturating_sub(bytes));
 }
 
 #[expect(
     unsafe_code,
-    reason = "the trait is unsafe; every call goes to the system's allocator as it came"
+    reason = "the trait is unsafe; every call is forwarded unchanged to the system allocator"
 )]
 unsafe impl GlobalAlloc for Memory {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

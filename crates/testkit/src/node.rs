@@ -1,4 +1,4 @@
-//! A combined broker and controller as a child process: Ottla or Apache Kafka, on the same kind of directory.
+//! A combined broker and controller as a child process: either Ottla or Apache Kafka, with the same directory layout.
 //!
 //! Both use the same `server.properties`, so that a test of one is valid for the other, and either can be started on
 //! the other's directory.
@@ -22,22 +22,22 @@ use crate::wait::wait_until;
 /// Sixteen bytes of text in Kafka's base64 format for UUIDs.
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
-/// Longest wait until a node answers; a JVM on a loaded machine needs most of it.
+/// Timeout for a node to start responding; a JVM on a loaded machine needs most of it.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Longest wait for a node to stop.
+/// Timeout for a node to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
-/// Time limit of one check whether a node answers.
+/// Timeout of a single readiness probe.
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Exit code of a JVM that SIGTERM has ended: 128 plus the number of the signal.
+/// Exit code of a JVM terminated by SIGTERM: 128 plus the signal number.
 const JVM_TERMINATED: i32 = 143;
 
-/// The program of a node.
+/// The program that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The binary `ottla`.
+    /// The `ottla` binary.
     Ottla,
     /// Apache Kafka.
     Kafka,
@@ -45,7 +45,7 @@ pub enum Kind {
 
 impl Kind {
     /// The program under test in conformance tests. `OTTLA_CONFORMANCE_TARGET=kafka` runs them against Kafka, which
-    /// shows that the tests themselves are right.
+    /// validates the tests themselves.
     pub fn target() -> Self {
         match std::env::var("OTTLA_CONFORMANCE_TARGET").as_deref() {
             Ok("kafka" | "kafka-cluster") => Self::Kafka,
@@ -54,20 +54,20 @@ impl Kind {
     }
 }
 
-/// Setup of a node.
+/// Options for starting a node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
     /// Properties that are added or replaced; an empty value removes a property.
     pub properties: Vec<(String, String)>,
-    /// Arguments of the virtual machine, for Kafka.
+    /// JVM arguments, for Kafka.
     pub jvm: Vec<String>,
-    /// Arguments after the file name, for example `--override`.
+    /// Arguments after the properties file, for example `--override`.
     pub arguments: Vec<String>,
-    /// Further arguments of the tool that formats the directories.
+    /// Extra arguments for the storage format tool.
     pub format_arguments: Vec<String>,
-    /// Variables of the program's environment.
+    /// Environment variables.
     pub environment: Vec<(String, String)>,
-    /// Further listeners on free ports; `listener.security.protocol.map` has their protocols.
+    /// Names of extra listeners on free ports; `listener.security.protocol.map` defines their protocols.
     pub listeners: Vec<&'static str>,
 }
 
@@ -80,7 +80,7 @@ impl NodeOptions {
     }
 }
 
-/// A node with its own folder, ports and log; it is killed when the value is dropped.
+/// A node with its own directory, ports and log file; it is killed on drop.
 #[derive(Debug)]
 pub struct Node {
     kind: Kind,
@@ -97,7 +97,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// As [`Node::start`], for a node that is only a broker and uses the controller of another node.
+    /// Like [`Node::start`], for a broker-only node that uses another node's controller.
     pub fn start_broker(kind: Kind, of: &Self, options: NodeOptions) -> Result<Self> {
         let mut options = options.with("process.roles", "broker");
         match of.properties.get("controller.quorum.voters") {
@@ -117,7 +117,7 @@ impl Node {
         let target = std::env::var("OTTLA_CONFORMANCE_TARGET");
         let cluster = matches!(target.as_deref(), Ok("cluster" | "kafka-cluster"));
         let kind = Kind::target();
-        // Directories and addresses that a test has set can only be used by one node.
+        // Directories and addresses that a test has configured can be used by only one node.
         let chosen = |name: &str| matches!(name, "log.dirs" | "ottla.http.listener");
         if !cluster || options.properties.iter().any(|(name, _)| chosen(name)) {
             return Self::start(kind, options);
@@ -144,8 +144,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Prepares so many nodes, numbered from 1, whose controllers form one quorum. They are neither formatted nor
-    /// started. None of them answers before most of them run.
+    /// Prepares `count` nodes, numbered from 1, whose controllers form one quorum. They are neither formatted nor
+    /// started. None of them responds until a majority is running.
     pub fn prepare_together(number: u32, options: &NodeOptions) -> Result<Vec<Self>> {
         let prepare = |id: u32| Self::prepare(options.clone().with("node.id", &id.to_string()));
         let mut nodes = (1..=number).map(prepare).collect::<Result<Vec<_>>>()?;
@@ -158,7 +158,7 @@ impl Node {
         Ok(nodes)
     }
 
-    /// Creates a folder with a `server.properties`; nothing is formatted or started.
+    /// Creates a directory with a `server.properties`; nothing is formatted or started.
     pub fn prepare(options: NodeOptions) -> Result<Self> {
         let folder = Folder::new("node")?;
         let bootstrap = format!("127.0.0.1:{}", free_port()?);
@@ -176,7 +176,7 @@ impl Node {
             let servers = properties.entry("controller.quorum.bootstrap.servers".into());
             servers.or_insert_with(|| controller.clone());
         }
-        // A node that is only a controller has no listener for clients, so it is asked at its controller listener.
+        // A controller-only node has no client listener, so requests go to its controller listener.
         let is_controller = properties.get("process.roles").is_some_and(|r| r == "controller");
         let bootstrap = if is_controller { controller.clone() } else { bootstrap };
         for name in &options.listeners {
@@ -207,7 +207,7 @@ impl Node {
         let all = self.properties.get("listeners").map(String::as_str).unwrap_or_default();
         let mut all = all.split(',').filter_map(|one| one.split_once("://"));
         let found = all.find(|(other, _)| *other == name).map(|(_, address)| address);
-        found.with_context(|| format!("no listener {name}"))
+        found.with_context(|| format!("no listener named {name}"))
     }
 
     /// Formats the directory with the program's own storage tool.
@@ -215,7 +215,7 @@ impl Node {
         let file = self.properties_file();
         let file = file.to_str().context("path")?;
         let is_broker = self.properties.get("process.roles").is_some_and(|r| r == "broker");
-        // Without static voters the controller must be told that it is the first one.
+        // Without static voters, the controller must be formatted as the initial voter.
         let standalone = !is_broker && !self.properties.contains_key("controller.quorum.voters");
         let mut command = match kind {
             Kind::Ottla => {
@@ -238,32 +238,33 @@ impl Node {
         Ok(())
     }
 
-    /// Starts a program on the existing directory, and waits until it answers; returns how long that took.
+    /// Starts a program on the existing directory, and waits until it responds; returns the startup time.
     pub fn start_as(&mut self, kind: Kind) -> Result<Duration> {
         self.start_within(kind, READY_LIMIT)
     }
 
-    /// As [`Self::start_as`], with another time limit.
+    /// Like [`Self::start_as`], with a custom timeout.
     pub fn start_within(&mut self, kind: Kind, limit: Duration) -> Result<Duration> {
-        ensure!(self.process.is_none(), "it runs already");
+        ensure!(self.process.is_none(), "the node is already running");
         self.kind = kind;
         let begun = Instant::now();
         let mut process =
             Process::start(&mut self.command(kind)?, &self.folder.path().join("log"))?;
         let mut early = None;
-        let waited = wait_until("the node to answer", limit, || {
+        let waited = wait_until("the node to respond", limit, || {
             early = process.ended();
             early.is_some() || answers_api_versions(&self.bootstrap, PROBE_LIMIT)
         });
         waited.with_context(|| process.tail())?;
         if let Some(status) = early {
-            bail!("{kind:?} ended with {status} at its start\n{}", process.tail());
+            bail!("{kind:?} exited with {status} during startup\n{}", process.tail());
         }
         self.process = Some(process);
         Ok(begun.elapsed())
     }
 
-    /// From now on the node is another release: a binary of Ottla, or a folder of Kafka's jars. `None` is the usual one.
+    /// Selects the release for future starts: an Ottla binary, or a directory of Kafka jars. `None` selects the
+    /// default.
     pub fn use_program(&mut self, program: Option<PathBuf>) {
         self.program = program;
     }
@@ -281,9 +282,9 @@ impl Node {
         self.start_as(self.kind)
     }
 
-    /// Gives the controller listener another port from the next start on, which no other node is told.
+    /// Moves the controller listener to another port from the next start on, without updating any other node's config.
     pub fn move_controller(&mut self) -> Result<()> {
-        ensure!(self.process.is_none(), "it runs");
+        ensure!(self.process.is_none(), "the node is still running");
         let to = format!("127.0.0.1:{}", free_port()?);
         let file = self.properties_file();
         std::fs::write(&file, std::fs::read_to_string(&file)?.replace(&self.controller, &to))?;
@@ -299,30 +300,34 @@ impl Node {
         self.stop_within(STOP_LIMIT)
     }
 
-    /// As [`Self::stop`], with another time limit.
+    /// Like [`Self::stop`], with a custom timeout.
     pub fn stop_within(&mut self, limit: Duration) -> Result<Duration> {
-        let mut process = self.process.take().context("it does not run")?;
+        let mut process = self.process.take().context("the node is not running")?;
         let begun = Instant::now();
         process.terminate()?;
         let status = process.wait(limit)?;
         let expected = if self.kind == Kind::Kafka { JVM_TERMINATED } else { 0 };
-        ensure!(status.code() == Some(expected), "it ended with {status}\n{}", process.tail());
+        ensure!(
+            status.code() == Some(expected),
+            "the node exited with {status}\n{}",
+            process.tail()
+        );
         Ok(begun.elapsed())
     }
 
     /// Kills the node (SIGKILL).
     pub fn kill9(&mut self) -> Result<()> {
-        self.process.take().context("it does not run")?.kill9()
+        self.process.take().context("the node is not running")?.kill9()
     }
 
     /// The running process.
     pub fn process(&mut self) -> Result<&mut Process> {
-        self.process.as_mut().context("it does not run")
+        self.process.as_mut().context("the node is not running")
     }
 
-    /// Memory and processor time of the running process.
+    /// Memory and CPU time of the running process.
     pub fn usage(&self) -> Result<Usage> {
-        self.process.as_ref().context("it does not run")?.usage()
+        self.process.as_ref().context("the node is not running")?.usage()
     }
 
     /// The program that was started last.
@@ -335,7 +340,7 @@ impl Node {
         &self.bootstrap
     }
 
-    /// Address of each broker of its cluster, by id from 1 on.
+    /// The address of each broker in this node's cluster, ordered by id starting at 1.
     pub fn brokers(&self) -> Vec<&str> {
         std::iter::once(self).chain(&self.others).map(Self::bootstrap).collect()
     }
@@ -345,27 +350,27 @@ impl Node {
         &self.controller
     }
 
-    /// Its `log.dirs`.
+    /// The node's `log.dirs`.
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    /// `log.dirs` of each broker of its cluster, its own first.
+    /// The `log.dirs` of each broker in this node's cluster, starting with this node's.
     pub fn all_data(&self) -> Vec<PathBuf> {
         std::iter::once(self).chain(&self.others).map(Self::data).collect()
     }
 
-    /// Its whole folder: properties, log and data.
+    /// The node's root directory, which contains its properties, log file and data.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Its `server.properties`.
+    /// The path of the node's `server.properties`.
     pub fn properties_file(&self) -> PathBuf {
         self.folder.path().join("server.properties")
     }
 
-    /// The end of its log and of those of the other brokers, for the message of an assertion.
+    /// The end of this node's output and of the other brokers', for assertion messages.
     pub fn tail(&self) -> String {
         let own = self.process.as_ref().map_or_else(String::new, Process::tail);
         self.others.iter().fold(own, |all, other| all + &other.tail())
@@ -417,7 +422,7 @@ const REPLICATED: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "2"),
 ];
 
-/// Configuration of Kafka's logging: warnings and errors, to the console.
+/// Kafka's log4j2 configuration: warnings and errors go to the console.
 const LOGGING: &str = "\
 rootLogger.level=warn
 rootLogger.appenderRef.console.ref=console
@@ -454,7 +459,7 @@ fn usual_properties(folder: &Path, bootstrap: &str, controller: &str) -> BTreeMa
     pairs.into_iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
 }
 
-/// Sets the listeners for the roles, if the options have other roles than usual.
+/// Adjusts the listeners if the options select a broker-only or controller-only role.
 fn set_roles(
     properties: &mut BTreeMap<String, String>,
     options: &NodeOptions,

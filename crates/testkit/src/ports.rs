@@ -1,8 +1,8 @@
-//! Ports for programs that must be told their ports before they start.
+//! Allocates ports for programs that need to know them before they start.
 //!
-//! A port that the kernel has chosen and that is free again is often chosen once more, by a node of the next test or
-//! for an outgoing connection. So these ports are below the kernel's range, in blocks. The first port of a block is
-//! kept open as long as this process lives, which reserves the block against other processes that use this module.
+//! A kernel-assigned port that has been closed is often assigned again, to a node of the next test or to an outgoing
+//! connection. These ports are therefore below the kernel's ephemeral range, in blocks. The first port of a block stays
+//! open for the lifetime of this process, which reserves the block against other processes that use this module.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Mutex, PoisonError};
@@ -10,14 +10,14 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, bail};
 use socket2::{Domain, Socket, Type};
 
-/// Lowest port of the blocks, and the start of Linux's own range (`ip_local_port_range`).
+/// The lowest port of the blocks, and the start of Linux's ephemeral range (`ip_local_port_range`).
 const LOWEST: u16 = 10_240;
 const HIGHEST: u16 = 32_768;
 
 /// Ports in a block, including the one that reserves it.
 const BLOCK: u16 = 64;
 
-/// A free port of the loopback interface, which is returned only once.
+/// Returns a free loopback port; no port is returned twice.
 pub fn free_port() -> Result<u16> {
     static PORTS: Mutex<Ports> = Mutex::new(Ports { held: Vec::new(), next: 0, tried: 0 });
     PORTS.lock().unwrap_or_else(PoisonError::into_inner).free()
@@ -28,7 +28,7 @@ struct Ports {
     held: Vec<TcpListener>,
     /// The next port of the last block; a multiple of the block size when the block is used up.
     next: u16,
-    /// Blocks that were tried so far.
+    /// Number of blocks tried so far.
     tried: u32,
 }
 
@@ -63,8 +63,8 @@ impl Ports {
     }
 }
 
-/// The probe does not listen: a child that another thread is just starting has a copy of the socket until it executes its
-/// program, and only a listening one would keep the port's user out.
+/// Binds without listening: a child that another thread is spawning holds a copy of the socket until it calls exec, and
+/// a listening copy would block the port's next user.
 fn is_free(port: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -105,7 +105,7 @@ mod tests {
         std::thread::scope(|scope| {
             let start = || std::process::Command::new("true").status().unwrap();
             let children = scope.spawn(move || (0..100).all(|_| start().success()));
-            // Eight blocks at most, which the other tests of a busy machine can spare.
+            // At most eight blocks, which leaves enough for other tests on a busy machine.
             let ports: Vec<u16> = (0..500).map(|_| free_port().unwrap()).collect();
             assert_eq!(ports.into_iter().find(|port| listen(*port).is_none()), None);
             assert!(children.join().unwrap());

@@ -1,9 +1,10 @@
-//! A file system whose power can be cut: ext4 or XFS in a file, mounted through a loop device.
+//! A file system with simulated power cuts: ext4 or XFS in an image file, mounted through a loop device.
 //!
-//! The ioctl `EXT4_IOC_SHUTDOWN`, which XFS calls `XFS_IOC_GOINGDOWN`, ends a mounted file system at once and drops
-//! what its journal had not written yet, as a power failure does. It needs root and a kernel with loop devices.
+//! The ioctl `EXT4_IOC_SHUTDOWN`, which XFS calls `XFS_IOC_GOINGDOWN`, shuts a mounted file system down immediately and
+//! discards whatever its journal has not written yet, as a power failure does. It needs root and a kernel with loop
+//! devices.
 
-#![allow(unsafe_code, reason = "an ioctl that no crate wraps; the argument stands at the call")]
+#![allow(unsafe_code, reason = "an ioctl that no crate wraps; the call has a SAFETY comment")]
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ const SHUTDOWN: rustix::ioctl::Opcode = 0x8004_587d;
 /// EXT4_GOING_FLAGS_NOLOGFLUSH and XFS_FSOP_GOING_FLAGS_NOLOGFLUSH: not even the journal is written.
 const NO_LOG_FLUSH: u32 = 2;
 
-/// A file system that supports this.
+/// A file system that supports the shutdown ioctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutFileSystem {
     /// ext4.
@@ -29,10 +30,10 @@ pub enum CutFileSystem {
 }
 
 impl CutFileSystem {
-    /// Each of them.
+    /// All variants.
     pub const ALL: [Self; 2] = [Self::Ext4, Self::Xfs];
 
-    /// The command that creates it, and its least size in MiB.
+    /// The `mkfs` program, its options, and the minimum file system size in MiB.
     fn maker(self) -> (&'static str, &'static [&'static str], u64) {
         match self {
             // No blocks are reserved for root, so that free space means the same for every user.
@@ -42,7 +43,7 @@ impl CutFileSystem {
     }
 }
 
-/// The program that `cargo xtask peers xfs` has fetched, or else the system's.
+/// A command for the copy of `program` that `cargo xtask peers xfs` downloaded, or else the system's.
 fn command(program: &str) -> Command {
     let peer = crate::peer::peers_folder().join("xfs");
     let fetched = peer.join("sbin").join(program);
@@ -55,7 +56,7 @@ fn command(program: &str) -> Command {
     command
 }
 
-/// A mounted disk. When it is dropped, it is unmounted and its file is deleted.
+/// A mounted disk whose power can be cut. On drop, it is unmounted and its image file is deleted.
 #[derive(Debug)]
 pub struct CutDisk {
     folder: Folder,
@@ -66,15 +67,15 @@ impl CutDisk {
     /// Creates and mounts a small empty disk.
     ///
     /// # Errors
-    /// The machine does not allow it, or has no `mkfs` for it; the message has the step that failed.
+    /// The machine does not permit mounting, or lacks the `mkfs` program; the message names the step that failed.
     pub fn create(file_system: CutFileSystem) -> Result<Self> {
         Self::with_size(file_system, 0)
     }
 
-    /// As [`Self::create`], with a size in MiB; it is raised to the minimum size of the file system.
+    /// Like [`Self::create`], with a size in MiB, which is raised to the file system's minimum if needed.
     ///
     /// # Errors
-    /// As [`Self::create`].
+    /// Same as [`Self::create`].
     pub fn with_size(file_system: CutFileSystem, mebibytes: u64) -> Result<Self> {
         let disk = Self { folder: Folder::new("cut-disk")?, file_system };
         let image = disk.image();
@@ -86,7 +87,7 @@ impl CutDisk {
         Ok(disk)
     }
 
-    /// Its mount point.
+    /// The mount point.
     pub fn path(&self) -> PathBuf {
         self.folder.path().join("mounted")
     }
@@ -97,31 +98,31 @@ impl CutDisk {
     /// The file system cannot be shut down.
     pub fn cut(&self) -> Result<()> {
         let root = File::open(self.path())?;
-        // SAFETY: the kernel reads one `u32` from the pointer that it is given, which is what a `Setter` of that type
-        // passes. It keeps no pointer, and changes no memory of this process.
+        // SAFETY: the kernel reads one `u32` through the pointer, which is what a `Setter` of that type passes. It does
+        // not retain the pointer or modify this process's memory.
         let ended = unsafe { ioctl(&root, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) };
-        ended.context("the ioctl that shuts a file system down")
+        ended.context("the file system shutdown ioctl failed")
     }
 
-    /// Makes everything that was written to it durable.
+    /// Makes all writes to the disk durable.
     ///
     /// # Errors
-    /// It is not mounted, or its power is cut.
+    /// The disk is not mounted, or its power is cut.
     pub fn sync(&self) -> Result<()> {
         rustix::fs::syncfs(File::open(self.path())?).context("syncfs")
     }
 
-    /// Mounts the disk again; no file on it may be open.
+    /// Remounts the disk; no file on it may be open.
     ///
     /// # Errors
-    /// It cannot be unmounted or mounted.
+    /// Unmounting or mounting failed.
     pub fn restore(&self) -> Result<()> {
         self.unmount()?;
         self.mount()?;
         let probe = self.path().join("probe");
         match File::create(&probe) {
             Ok(_) => Ok(std::fs::remove_file(probe)?),
-            // Another mount namespace has kept the file system that was shut down, and the same image gets it again.
+            // Another mount namespace still holds the shut-down file system, and mounting the same image reuses it.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
                 self.unmount()?;
                 let copy = self.image().with_extension("copy");
@@ -159,7 +160,7 @@ impl Drop for CutDisk {
             // A lazy unmount releases the loop device when the last file is closed.
             let lazily = run(Command::new("umount").arg("-l").arg(self.path()));
             if lazily.is_err() {
-                eprintln!("left mounted: {}: {error:#}", self.path().display());
+                eprintln!("failed to unmount {}: {error:#}", self.path().display());
             }
         }
     }

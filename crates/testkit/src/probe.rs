@@ -1,13 +1,14 @@
-//! Checks whether a broker answers, with the first request that every Kafka client sends.
+//! Checks whether a broker responds, using the first request that every Kafka client sends.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// ApiVersions, version 0, correlation id 7, no client id: length, key, version, correlation, null string.
+/// An ApiVersions v0 request with correlation id 7 and no client id: length, API key, version, correlation id, null
+/// string.
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 
-/// Whether a broker answers ApiVersions at this address, without an error, within `limit`.
+/// Whether a broker at this address responds to ApiVersions without an error within `timeout`.
 pub fn answers_api_versions(address: &str, limit: Duration) -> bool {
     ask(address, limit).unwrap_or(false)
 }

@@ -1,4 +1,4 @@
-//! A child process whose output is kept, and which is killed when its value is dropped.
+//! A child process whose output is captured in a file, and which is killed on drop.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::usage::Usage;
 use crate::wait::wait_for;
 
-/// Bytes of the log in an error message.
+/// Number of bytes from the end of the output to include in an error message.
 const TAIL: usize = 6000;
 
 /// A running program.
@@ -27,10 +27,10 @@ impl Process {
         Self::spawn(command.stdin(Stdio::null()), log)
     }
 
-    /// As [`Self::start`], with a stdin that the caller writes.
+    /// Like [`Self::start`], with a piped stdin that the caller writes to.
     pub fn start_fed(command: &mut Command, log: &Path) -> Result<(Self, ChildStdin)> {
         let mut process = Self::spawn(command.stdin(Stdio::piped()), log)?;
-        let input = process.child.stdin.take().context("stdin was asked for")?;
+        let input = process.child.stdin.take().context("stdin is not piped")?;
         Ok((process, input))
     }
 
@@ -40,21 +40,21 @@ impl Process {
             .stdout(out.try_clone()?)
             .stderr(out)
             .spawn()
-            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
+            .with_context(|| format!("failed to start {}", command.get_program().display()))?;
         Ok(Self { child, log: log.to_path_buf() })
     }
 
-    /// Its process id.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Its exit status, if it has ended.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Kills it (SIGKILL) and waits for its end.
+    /// Kills the process (SIGKILL) and waits for it to exit.
     pub fn kill9(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
@@ -66,28 +66,28 @@ impl Process {
         self.signal(Signal::TERM)
     }
 
-    /// Sends any signal, for example STOP and CONT to suspend and resume it.
+    /// Sends a signal, for example STOP or CONT to suspend or resume the process.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         signal_to(self.pid(), signal)
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
-        let waited = wait_for("the process to end", limit, || self.ended());
+        let waited = wait_for("the process to exit", limit, || self.ended());
         waited.with_context(|| self.tail())
     }
 
-    /// Memory and processor time that it has used so far.
+    /// The memory and CPU time that the process has used so far.
     pub fn usage(&self) -> Result<Usage> {
         Usage::of(self.pid())
     }
 
-    /// Everything it has printed.
+    /// Everything that the process has printed.
     pub fn output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// The end of its output, for an error message.
+    /// The end of the output, for an error message.
     pub fn tail(&self) -> String {
         let output = self.output();
         let from = output.len().saturating_sub(TAIL);
@@ -99,7 +99,7 @@ impl Process {
 
 /// Sends a signal to a process that belongs to the test.
 pub fn signal_to(pid: u32, signal: Signal) -> Result<()> {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("process id")?;
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("invalid process id")?;
     kill_process(pid, signal)?;
     Ok(())
 }

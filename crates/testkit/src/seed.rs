@@ -1,11 +1,11 @@
-//! Random numbers that can be repeated: one seed for each run, printed with the command that repeats it.
+//! Reproducible random numbers: each run has one seed, which is printed with the command that reproduces the run.
 
-/// A small generator (SplitMix64), with the same numbers for a seed on every machine.
+/// A small random number generator (SplitMix64) that yields the same sequence for a seed on every machine.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Starts from a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -21,13 +21,13 @@ impl Random {
 
     /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "no number is below 0");
-        // The bias of the remainder is below 2^-32 for every bound that tests use.
+        assert!(bound > 0, "the bound must be positive");
+        // The modulo bias is below 2^-32 for every bound that tests use.
         self.bits() % bound
     }
 
-    /// A position in a slice of this length, which must not be 0.
-    #[allow(clippy::cast_possible_truncation, reason = "below a usize")]
+    /// An index into a slice of this length, which must not be 0.
+    #[allow(clippy::cast_possible_truncation, reason = "the result is below `len`, a usize")]
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
@@ -37,18 +37,18 @@ impl Random {
         self.below(one_in) == 0
     }
 
-    /// So many random bytes.
-    #[allow(clippy::cast_possible_truncation, reason = "the low byte is wanted")]
+    /// Returns `len` random bytes.
+    #[allow(clippy::cast_possible_truncation, reason = "only the low byte is needed")]
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
         (0..len).map(|_| self.bits() as u8).collect()
     }
 
-    /// One of these, which must not be empty.
+    /// A random element of a slice, which must not be empty.
     pub fn choose<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.index(from.len())]
     }
 
-    /// Puts a slice into random order.
+    /// Shuffles a slice.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {
             items.swap(end, self.index(end + 1));
@@ -70,7 +70,7 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Prints the command that repeats the run if there is a panic before this is dropped.
+/// Prints the command that reproduces the run if it is dropped during a panic.
 #[derive(Debug)]
 pub struct Replay(String);
 
@@ -84,7 +84,7 @@ impl Replay {
 impl Drop for Replay {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("again: {}", self.0);
+            eprintln!("to reproduce: {}", self.0);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A shell that gets its input line by line; the processes that it has started end with it.
+//! A shell that is fed commands line by line; the processes that it starts are killed with it.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write as _};
@@ -16,7 +16,7 @@ use crate::java::Ran;
 /// Precedes the exit code in the output; no program prints it.
 const MARK: char = '\u{1e}';
 
-/// A running `sh`, in a process group of its own.
+/// A running `sh`, in its own process group.
 #[derive(Debug)]
 pub struct Shell {
     child: Child,
@@ -26,18 +26,18 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// Starts a shell; `command` is `sh` with its environment and folder.
+    /// Starts a shell; `command` is `sh` with its environment and directory.
     pub fn start(mut command: Command) -> Result<Self> {
         let folder = Folder::new("shell")?;
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
         command.stderr(File::create(folder.path().join("stderr"))?);
-        let mut child = command.spawn().context("no shell")?;
+        let mut child = command.spawn().context("failed to start the shell")?;
         let input = child.stdin.take().context("stdin")?;
         let lines = read(child.stdout.take().context("stdout")?);
         Ok(Self { child, input, lines, folder })
     }
 
-    /// Runs a line and waits for its end, for `limit` at most.
+    /// Runs a command line and waits up to `timeout` for it to finish.
     pub fn types(&mut self, line: &str, limit: Duration) -> Result<Ran> {
         let complaints = self.folder.path().join("complaints");
         let mark = format!("printf '{MARK}%s\\n' $?");
@@ -48,7 +48,8 @@ impl Shell {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let text = self.lines.recv_timeout(left);
-            let text = text.with_context(|| format!("{line} did not end; so far: {stdout}"))?;
+            let text =
+                text.with_context(|| format!("{line} did not finish; output so far: {stdout}"))?;
             let Some((output, code)) = text.split_once(MARK) else {
                 stdout.push_str(&text);
                 continue;

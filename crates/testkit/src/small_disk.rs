@@ -1,15 +1,15 @@
-//! A small disk, for tests with a full one.
+//! A small disk, for disk-full tests.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A file system in memory, which is unmounted with its value.
+/// An in-memory file system (tmpfs) that is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts a disk on an existing folder; `None` where that is not allowed, as in some containers.
+    /// Mounts a disk on an existing directory; `None` where that is not allowed, as in some containers.
     pub fn mount(folder: &Path, mebibytes: u32) -> Option<Self> {
         let size = format!("size={mebibytes}m");
         let mut mount = Command::new("mount");
@@ -17,12 +17,12 @@ impl SmallDisk {
         mount.output().ok()?.status.success().then(|| Self(folder.to_owned()))
     }
 
-    /// Its mount point.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Changes its size while it is in use.
+    /// Resizes the disk while it is in use.
     pub fn resize(&self, mebibytes: u32) -> io::Result<()> {
         let mut mount = Command::new("mount");
         mount.arg("-o").arg(format!("remount,size={mebibytes}m")).arg(&self.0);

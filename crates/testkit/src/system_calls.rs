@@ -1,7 +1,7 @@
-//! Counts the system calls of a running program. Every thread is traced (ptrace) and stops at each call, so this
-//! measures numbers, never times.
+//! Counts the system calls of a running program. Every thread is traced with ptrace and stops at each call, so this is
+//! suitable for counts, never for timings.
 //!
-//! Tracing a child process needs no privileges and no tool, not even in containers.
+//! Tracing a child process needs no privileges or external tools, even in containers.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,22 +17,23 @@ use nix::unistd::Pid;
 /// Number of calls by name.
 pub type SystemCalls = BTreeMap<String, u64>;
 
-/// Counts the calls of the child process `pid` while `ask` runs `times` times, after as many runs to warm up.
+/// Counts the system calls of the child process `pid` while `request` runs `times` times, after the same number of
+/// warm-up runs.
 ///
 /// The process must be the only child, because this waits for all children.
 ///
 /// # Errors
-/// The process cannot be traced, or has ended.
+/// The process cannot be traced, or has exited.
 pub fn system_calls(pid: u32, times: u64, mut ask: impl FnMut()) -> Result<SystemCalls> {
     let (counting, done) = (AtomicBool::new(false), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        // A thread of its own, because the tracing ends with the thread.
+        // Use a dedicated thread, because tracing stops when that thread exits.
         let tracer = scope.spawn(|| trace(pid, &counting, &done));
         (0..times).for_each(|_| ask());
         counting.store(true, Ordering::SeqCst);
         (0..times).for_each(|_| ask());
         done.store(true, Ordering::SeqCst);
-        // The tracer checks for the end only at a call, so there must be further ones.
+        // The tracer checks `done` only at a system call, so keep causing more.
         while !tracer.is_finished() {
             ask();
         }
@@ -43,8 +44,8 @@ pub fn system_calls(pid: u32, times: u64, mut ask: impl FnMut()) -> Result<Syste
 fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCalls> {
     // Threads, and whether each is inside a system call.
     let mut threads = BTreeMap::new();
-    // Repeated, because new threads may start while the list is read. Those of a traced thread are traced from their
-    // start.
+    // Repeat, because new threads may start while the list is read. Threads spawned by a traced thread are traced
+    // automatically.
     while attach(pid, &mut threads)? {}
     let mut calls = SystemCalls::new();
     loop {
@@ -66,14 +67,14 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
             WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
                 threads.remove(&thread);
                 if u32::try_from(thread.as_raw()) == Ok(pid) {
-                    bail!("the traced process ended");
+                    bail!("the traced process exited");
                 }
                 continue;
             }
             _ => continue,
         };
         match ptrace::syscall(thread, signal) {
-            // The thread has ended, which is reported by an event of its own.
+            // The thread has exited, which a separate event reports.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("PTRACE_SYSCALL"),
         }
@@ -84,13 +85,13 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
 pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool> {
     let mut more = false;
     for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let raw = entry?.file_name().to_string_lossy().parse().context("a thread's number")?;
+        let raw = entry?.file_name().to_string_lossy().parse().context("invalid thread id")?;
         let thread = Pid::from_raw(raw);
         let Entry::Vacant(place) = threads.entry(thread) else { continue };
         match ptrace::seize(thread, Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE) {
-            // Stopped once, so that the next stop is at a system call.
+            // Interrupt the thread once, so that it can be resumed until the next system call.
             Ok(()) => ptrace::interrupt(thread).context("PTRACE_INTERRUPT")?,
-            // The thread has ended, or is already traced because its parent thread is.
+            // The thread has exited, or is already traced because its parent thread is.
             Err(Errno::ESRCH | Errno::EPERM) if 0 < raw && more => {}
             Err(error) => return Err(error).context("PTRACE_SEIZE"),
         }
@@ -100,16 +101,17 @@ pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool
     Ok(more)
 }
 
-/// Name of the call that a stopped thread makes, or its number if the name is not known.
+/// The name of the system call that a stopped thread is making, or its number if the name is unknown.
 fn name(pid: u32, thread: Pid) -> Result<String> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
-    let number = line.split_whitespace().next().context("an empty line")?;
+    let number =
+        line.split_whitespace().next().context("the thread's syscall file in /proc is empty")?;
     let known =
         number.parse::<i64>().ok().and_then(|n| NAMES.iter().find(|(known, _)| *known == n));
     Ok(known.map_or_else(|| format!("call {number}"), |(_, name)| (*name).to_owned()))
 }
 
-/// Calls that a server usually makes.
+/// The system calls that a server commonly makes.
 const NAMES: &[(i64, &str)] = &[
     (nix::libc::SYS_read, "read"),
     (nix::libc::SYS_write, "write"),

@@ -1,31 +1,31 @@
-//! Resources that a process has used, from the kernel's accounting.
+//! A process's resource usage, from the kernel's accounting.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// Memory and processor time of a process.
+/// Memory and CPU time of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Resident memory in bytes.
     pub resident: u64,
-    /// Highest resident memory so far, in bytes.
+    /// Peak resident memory so far, in bytes.
     pub resident_max: u64,
-    /// Processor time in user and kernel mode, of all threads.
+    /// CPU time in user and kernel mode, of all threads.
     pub cpu: Duration,
     /// Open file descriptors.
     pub files: usize,
 }
 
 impl Usage {
-    /// Reads /proc for this process id.
+    /// Reads the usage of this process id from /proc.
     pub fn of(pid: u32) -> Result<Self> {
         let status = read(pid, "status")?;
         let files = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
         Ok(Self {
             resident: kib(&status, "VmRSS:").unwrap_or(0) * 1024,
             resident_max: kib(&status, "VmHWM:").unwrap_or(0) * 1024,
-            cpu: cpu(&read(pid, "stat")?).context("/proc stat is short")?,
+            cpu: cpu(&read(pid, "stat")?).context("/proc/PID/stat has too few fields")?,
             files,
         })
     }
@@ -41,7 +41,8 @@ fn kib(status: &str, field: &str) -> Option<u64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Fields 14 and 15 of /proc/PID/stat, in ticks; the name before them may hold spaces and brackets.
+/// Sums fields 14 and 15 of /proc/PID/stat, which are in ticks. The name before them may contain spaces and
+/// parentheses.
 fn cpu(stat: &str) -> Option<Duration> {
     let after_name = stat.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);

@@ -1,14 +1,14 @@
-//! Waits for a condition that depends on a real process, with a time limit. Tests sleep only here.
+//! Waits, with a timeout, for a condition that depends on a real process. This is the only place where tests sleep.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// First pause between two checks; it grows, so that a long wait costs little.
+/// The initial pause between polls; it grows, so that a long wait uses little CPU.
 const PAUSE_MIN: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Calls `look` until it returns a value, for `limit` at most; `what` names the missing thing in the error.
+/// Calls `poll` until it returns a value or `timeout` expires; `what` describes the awaited event in the error.
 pub fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     let mut pause = PAUSE_MIN;
@@ -17,14 +17,14 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option
             return Ok(value);
         }
         if Instant::now() >= deadline {
-            bail!("waited {limit:?} for {what}");
+            bail!("timed out after {limit:?} waiting for {what}");
         }
         std::thread::park_timeout(pause);
         pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
-/// As [`wait_for`], for a condition.
+/// Like [`wait_for`], for a boolean condition.
 pub fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) -> Result<()> {
     wait_for(what, limit, || holds().then_some(()))
 }
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn a_wait_ends_with_its_condition() {
         let mut looks = 0;
-        let third = wait_for("three looks", Duration::from_secs(5), || {
+        let third = wait_for("three polls", Duration::from_secs(5), || {
             looks += 1;
             (looks == 3).then_some(looks)
         });
@@ -46,6 +46,6 @@ mod tests {
     #[test]
     fn a_wait_that_is_in_vain_says_for_what() {
         let error = wait_until("the moon", Duration::from_millis(3), || false).unwrap_err();
-        assert_eq!(error.to_string(), "waited 3ms for the moon");
+        assert_eq!(error.to_string(), "timed out after 3ms waiting for the moon");
     }
 }

@@ -1,11 +1,11 @@
-//! Random messages of a schema table, encoded by a slow and simple interpreter.
+//! Generates random messages from a schema table, and encodes them with a slow but simple interpreter.
 //!
-//! The generated code is checked against it: the same value as Kafka's JSON, as bytes, and as the `Debug` text of the
-//! Rust struct. It shares only the parser of the tables with the code generator.
+//! The generated code is checked against this interpreter, which renders a value as Kafka's JSON, as bytes, and as the
+//! `Debug` output of the Rust struct. It shares only the table parser with the code generator.
 
 #![allow(
     clippy::cast_possible_truncation,
-    reason = "low bits are wanted, and counts of tests are small"
+    reason = "only the low bits are needed, and counts in tests are small"
 )]
 
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use crate::seed::Random;
 use ottla_schema::{Field, Message, Struct, Type};
 
-/// A value of any type of the schema.
+/// A value of any schema type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// Null.
@@ -32,16 +32,16 @@ pub enum Value {
     Uuid([u8; 16]),
     /// An array.
     Array(Vec<Self>),
-    /// Values of a struct's fields, in the order of the table.
+    /// The values of a struct's fields, in schema order.
     Struct(Vec<Self>),
 }
 
-/// A message of a table in one of its versions.
+/// One version of a message in a schema table.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape<'a> {
     /// The message.
     pub message: &'a Message,
-    /// One of its versions.
+    /// The message version.
     pub version: i16,
 }
 
@@ -76,7 +76,7 @@ impl Shape<'_> {
         out
     }
 
-    /// `value` with the default for all fields with these names, at any depth.
+    /// Returns `value` with all fields of these names reset to their defaults, at any depth.
     pub fn without(self, value: &Value, names: &[&str]) -> Value {
         self.stripped(&Type::Struct(self.message.name.clone()), value, names)
     }
@@ -97,7 +97,7 @@ impl Shape<'_> {
         }
     }
 
-    /// The JSON of a message with empty record data, as Kafka prints it.
+    /// Returns a message's JSON with its record data blanked, as Kafka prints it.
     pub fn without_records(self, json: &serde_json::Value) -> serde_json::Value {
         self.blank(&Type::Struct(self.message.name.clone()), json)
     }
@@ -128,10 +128,10 @@ impl Shape<'_> {
 
     /// The struct with this name.
     pub fn named(&self, name: &str) -> &Struct {
-        self.message.find(name).expect("the parser checked that the struct is there")
+        self.message.find(name).expect("the parser checked that the struct exists")
     }
 
-    /// Whether this version has the flexible encoding (KIP-482).
+    /// Whether this version uses the flexible encoding (KIP-482).
     pub fn flexible(self) -> bool {
         self.message.flexible.contains(self.version)
     }
@@ -140,7 +140,7 @@ impl Shape<'_> {
         inner: &'f Struct,
         value: &'f Value,
     ) -> impl Iterator<Item = (&'f Field, &'f Value)> {
-        let Value::Struct(values) = value else { panic!("{value:?} is no {}", inner.name) };
+        let Value::Struct(values) = value else { panic!("{value:?} is not a {}", inner.name) };
         assert_eq!(inner.fields.len(), values.len(), "{}", inner.name);
         inner.fields.iter().zip(values)
     }
@@ -157,13 +157,13 @@ impl Shape<'_> {
     }
 }
 
-/// Values.
+/// Default and random values.
 impl Shape<'_> {
     fn default_struct(self, inner: &Struct) -> Value {
         Value::Struct(inner.fields.iter().map(|field| self.default_of(field)).collect())
     }
 
-    /// The default of a field, which it has in versions without it.
+    /// A field's default value, which also applies in versions that lack the field.
     pub fn default_of(self, field: &Field) -> Value {
         let text = field.default.as_deref().map(|text| text.trim_matches('"'));
         if text == Some("null")
@@ -213,7 +213,7 @@ impl Shape<'_> {
             Type::Plain("int32") => Value::Number(random_number(random, 32)),
             Type::Plain(_) => Value::Number(random_number(random, 64)),
             Type::Array(element) => {
-                // 130 elements need a count of two bytes in the compact form.
+                // 130 elements need a two-byte count in the compact encoding.
                 let long = matches!(**element, Type::Plain(_)) && random.once_in(40);
                 let wanted = if long { 130 } else { random.below(4) as u32 };
                 let count = if long { wanted } else { wanted.min(*budget) };
@@ -230,10 +230,10 @@ fn number(text: &str) -> i64 {
         Some(hex) => i64::from_str_radix(hex, 16),
         None => text.parse(),
     };
-    parsed.unwrap_or_else(|_| panic!("{text} is no number"))
+    parsed.unwrap_or_else(|_| panic!("{text} is not a number"))
 }
 
-/// A random integer with so many bits, often one at the edge of its range.
+/// A random signed integer of `bits` bits, often at the edge of its range.
 fn random_number(random: &mut Random, bits: u32) -> i64 {
     let unused = 64 - bits;
     let raw = match random.below(4) {
@@ -246,12 +246,12 @@ fn random_number(random: &mut Random, bits: u32) -> i64 {
 
 fn random_text(random: &mut Random) -> String {
     const PIECES: &[&str] = &["a", "topic-1", "ü", "€", "😀", "\"", "\\", " ", "_.", "\u{0}"];
-    // 127 and more bytes need a length of two bytes in the compact form.
+    // Strings of 127 bytes or more need a two-byte length in the compact encoding.
     let pieces = if random.once_in(20) { 128 } else { random.index(5) };
     (0..pieces).map(|_| *random.choose(PIECES)).collect()
 }
 
-/// JSON.
+/// JSON output.
 impl Shape<'_> {
     fn json_of(self, ty: &Type, value: &Value) -> serde_json::Value {
         match (ty, value) {
@@ -275,12 +275,12 @@ impl Shape<'_> {
                     .map(|(field, value)| (camel(&field.name), self.json_of(&field.ty, value)));
                 serde_json::Value::Object(pairs.collect())
             }
-            (ty, value) => panic!("{value:?} is no {ty:?}"),
+            (ty, value) => panic!("{value:?} is not a {ty:?}"),
         }
     }
 }
 
-/// Kafka's JSON names are those of the schema with a small first letter.
+/// Converts a schema field name to Kafka's JSON name by lowercasing the first letter.
 fn camel(name: &str) -> String {
     let mut chars = name.chars();
     let first = chars.next().map(|first| first.to_ascii_lowercase());
@@ -290,7 +290,7 @@ fn camel(name: &str) -> String {
 const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 const URL_SAFE: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Bytes as text, as passwords of delegation tokens are written.
+/// Encodes bytes as standard Base64, the format of delegation token passwords.
 pub fn to_base64(bytes: &[u8]) -> String {
     base64(bytes, STANDARD, true)
 }
@@ -312,7 +312,7 @@ fn base64(bytes: &[u8], alphabet: &[u8; 64], pad: bool) -> String {
     out
 }
 
-/// Bytes.
+/// Binary encoding.
 impl Shape<'_> {
     fn put_struct(self, inner: &Struct, value: &Value, out: &mut Vec<u8>) {
         let mut tagged = Vec::new();
@@ -382,7 +382,7 @@ impl Shape<'_> {
                 values.iter().for_each(|value| self.put(element, value, compact, out));
             }
             (Type::Struct(name), value) => self.put_struct(self.named(name), value, out),
-            (ty, value) => panic!("{value:?} is no {ty:?}"),
+            (ty, value) => panic!("{value:?} is not a {ty:?}"),
         }
     }
 }
@@ -403,7 +403,7 @@ fn put_uvarint(mut value: usize, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Debug text.
+/// `Debug` output.
 impl Shape<'_> {
     fn debug_of(self, ty: &Type, value: &Value, out: &mut String) {
         match (ty, value) {
@@ -428,7 +428,7 @@ impl Shape<'_> {
                 out.push(']');
             }
             (Type::Struct(name), value) => self.debug_struct(name, value, out),
-            (ty, value) => panic!("{value:?} is no {ty:?}"),
+            (ty, value) => panic!("{value:?} is not a {ty:?}"),
         }
     }
 
@@ -448,8 +448,8 @@ impl Shape<'_> {
     }
 }
 
-/// Converts `ReplicaId` to `replica_id`: a capital letter starts a word if it follows a small letter or a digit, or is
-/// followed by a small letter.
+/// Converts `ReplicaId` to `replica_id`: an uppercase letter starts a word if it follows a lowercase letter or a digit,
+/// or precedes a lowercase letter.
 fn snake(name: &str) -> String {
     let chars: Vec<char> = name.replace("KRaft", "Kraft").chars().collect();
     let mut out = String::new();

@@ -1,8 +1,8 @@
-//! Trust anchors: the certificates of a trust store that may issue others.
+//! Trust anchors: the certificates in a trust store that may issue other certificates.
 //!
-//! To Java an anchor is a name and a key (RFC 5280, section 6.1.1). OpenSSL also checks the anchor certificate's validity
-//! period, path length and critical extensions, which would lock out clients that Kafka serves. So OpenSSL gets a copy
-//! without them. The copy keeps name constraints, which Java ignores.
+//! In Java an anchor is just a name and a key (RFC 5280, section 6.1.1). OpenSSL also checks the anchor certificate's
+//! validity period, path length and critical extensions, which would lock out clients that Kafka accepts. OpenSSL
+//! therefore gets a copy without them. The copy keeps name constraints, which Java ignores.
 
 use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::error::ErrorStack;
@@ -13,11 +13,11 @@ use openssl::x509::{X509, X509Extension, X509KeyUsage, X509Ref};
 
 use crate::extensions::{Extensions, NAME_CONSTRAINTS};
 
-/// The certificate that stands for an anchor in OpenSSL's store; `None` if this one may not issue others. Otherwise a
-/// client whose own certificate is in the trust store could issue certificates with any name.
+/// Builds the certificate that represents an anchor in OpenSSL's store. Returns `None` if `certificate` may not issue
+/// certificates; otherwise a client whose own certificate is in the trust store could issue certificates for any name.
 pub(crate) fn anchor(certificate: &X509Ref) -> Option<X509> {
     let extensions = Extensions::of_certificate(certificate)?;
-    // Versions 1 and 2, which are stored as 0 and 1, have no extensions to say so.
+    // Versions 1 and 2, encoded as 0 and 1, have no extensions that could mark a CA.
     let is_ca = certificate.version() < 2 || extensions.is_ca();
     let may_sign =
         certificate.key_usage().is_none_or(|it| it.contains(X509KeyUsage::KEY_CERT_SIGN));
@@ -33,7 +33,7 @@ fn copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorSta
     copy.set_version(2)?;
     copy.set_subject_name(certificate.subject_name())?;
     copy.set_pubkey(&*certificate.public_key()?)?;
-    // An authority key identifier refers to these three.
+    // An authority key identifier can refer to the issuer name, serial number and subject key identifier.
     copy.set_issuer_name(certificate.issuer_name())?;
     copy.set_serial_number(certificate.serial_number())?;
     if let Some(id) = certificate.subject_key_id() {

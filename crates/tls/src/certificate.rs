@@ -1,4 +1,4 @@
-//! The contents of an X.509 certificate, parsed by OpenSSL. Module `trust` decides whether to trust it.
+//! The contents of an X.509 certificate, parsed by OpenSSL. The `trust` module decides whether to trust it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,33 +10,34 @@ use ottla_types::WallTime;
 use crate::extensions::{self, Extensions};
 use crate::{ber, name};
 
-/// What a certificate says of its owner.
+/// The subject, issuer, validity period and hosts of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertificateFacts {
-    /// Distinguished name of the owner as Java prints it (RFC 2253), for example `CN=alice,OU=Clients`.
+    /// The subject's distinguished name as Java prints it (RFC 2253), for example `CN=alice,OU=Clients`.
     pub name: String,
-    /// The same of the issuer.
+    /// The issuer's distinguished name, in the same format.
     pub issuer: String,
-    /// When it begins to be valid.
+    /// The start of the validity period.
     pub begins: WallTime,
-    /// When it ceases to be valid.
+    /// The end of the validity period.
     pub expires: WallTime,
-    /// Names and addresses of the hosts that it is for. Older ones have a host in their own name instead.
+    /// The DNS names and IP addresses among the subject alternative names. Older certificates have the host in their
+    /// common name instead.
     pub hosts: Vec<String>,
 }
 
-/// So many days before the end of a certificate it is time to renew it.
+/// A certificate is due for renewal this many days before it expires.
 pub const RENEWAL_DAYS: i64 = 30;
 
 impl CertificateFacts {
-    /// Whole days until it ceases to be valid; negative if it has.
+    /// The number of full days until the certificate expires; negative if it has expired.
     pub fn days_left(&self, now: WallTime) -> i64 {
         (self.expires.as_millis() - now.as_millis()).div_euclid(86_400_000)
     }
 }
 
-/// Reads a certificate in DER, for example one that a client has shown; `None` if it is none.
+/// Parses a DER certificate, such as one that a client presented; returns `None` if it is malformed.
 pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateFacts> {
     let parsed = X509::from_der(certificate).ok()?;
     Some(CertificateFacts {
@@ -48,17 +49,17 @@ pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateFacts> {
     })
 }
 
-/// The distinguished name of a certificate's owner, as Kafka makes a principal of it; `None` if it is no certificate.
+/// The subject's distinguished name, from which Kafka derives the principal; `None` if the certificate is malformed.
 pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
     name::rfc2253(X509::from_der(certificate).ok()?.subject_name())
 }
 
-/// The subject, for messages.
+/// The subject's distinguished name, for error messages.
 pub(crate) fn subject(certificate: &X509Ref) -> String {
     name::rfc2253(certificate.subject_name()).unwrap_or_default()
 }
 
-/// `None` if the date is malformed.
+/// Converts an ASN.1 time; returns `None` if it is malformed.
 pub(crate) fn wall_time(time: &Asn1TimeRef) -> Option<WallTime> {
     let since_epoch = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
     let seconds = i64::from(since_epoch.days) * 86_400 + i64::from(since_epoch.secs);
@@ -80,7 +81,7 @@ pub(crate) fn hosts(certificate: &X509Ref) -> Vec<String> {
         .collect()
 }
 
-/// The subject alternative names of all types, encoded; `None` if the extension is malformed.
+/// The DER-encoded subject alternative names of all types; `None` if the extension is malformed.
 pub(crate) fn alternative_names(certificate: &X509Ref) -> Option<BTreeSet<Vec<u8>>> {
     let extensions = Extensions::of_certificate(certificate)?;
     let Some(names) = extensions.get(extensions::SUBJECT_ALT_NAME) else {

@@ -1,4 +1,4 @@
-//! Makes rustls configurations, and knows the names that Java has for protocols and cipher suites.
+//! Builds rustls configurations, and maps protocols and cipher suites to their Java names.
 
 use std::sync::Arc;
 
@@ -24,31 +24,32 @@ use crate::trust::{Role, Trust};
 use crate::verifier::{ClientVerifier, ServerVerifier};
 
 impl TlsSettings {
-    /// The configuration of a listener. Its stores are read now.
+    /// Reads the stores and builds the configuration for a listener.
     ///
     /// # Errors
-    /// A store cannot be used, or settings contradict each other; the text names the file and the cause.
+    /// Fails if a store is unusable or the settings conflict; the message names the file and the cause.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
         server(self, &Stores::load(self)?, Curves::All)
     }
 
-    /// The configuration of connections to other nodes. Its stores are read now.
+    /// Reads the stores and builds the configuration for connections to other nodes.
     ///
     /// # Errors
-    /// As [`Self::server_config`].
+    /// See [`Self::server_config`].
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         client(self, &Stores::load(self)?)
     }
 
-    /// Checks that a node with these settings could connect to another one that has them too, as brokers do to each other.
-    /// Kafka demands this of the listener between brokers.
+    /// Checks that two nodes with these settings could connect to each other, as brokers do. Kafka requires this of the
+    /// inter-broker listener.
     ///
     /// # Errors
-    /// As [`Self::server_config`]; also if the certificate has expired or is not trusted by the trust store.
+    /// Fails like [`Self::server_config`], and also if the certificate has expired or the trust store does not trust
+    /// it.
     pub fn check_own_certificate(&self, now: WallTime) -> Result<(), TlsError> {
         let stores = Stores::load(self)?;
         let Some(identity) = &stores.identity else { return Ok(()) };
-        // Without distribution points: a CA's server that is down must not keep a node from starting.
+        // Skip the distribution points: an unreachable CRL server must not prevent a node from starting.
         let revocation = Revocation { file: stores.crls.clone(), fetcher: None };
         let revocation =
             if self.crl_fetcher.is_some() { Revocation::default() } else { revocation };
@@ -67,8 +68,8 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Names in `ssl.cipher.suites` that have no effect, because the suites are outdated or unknown. Kafka's users may have
-    /// them in their files, so they are no error as long as another one is left.
+    /// The names in `ssl.cipher.suites` that are ignored because the suites are obsolete or unknown. Existing Kafka
+    /// configs may list them, so they are not an error as long as one supported suite remains.
     pub fn ignored_cipher_suites(&self) -> Vec<&str> {
         let suites = ring::ALL_CIPHER_SUITES;
         let known =
@@ -77,17 +78,17 @@ impl TlsSettings {
     }
 }
 
-/// The curves on which a listener exchanges keys.
+/// The curves that a listener offers for key exchange.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Curves {
     All,
-    /// X25519 and P-256. rustls demands P-384 of every client that has it, which costs a second round trip and ten times the
-    /// work.
+    /// X25519 and P-256 only. Otherwise rustls requires P-384 from every client that supports it, which costs a second
+    /// round trip and ten times the CPU time.
     Fast,
 }
 
 impl Curves {
-    /// The curves for a client whose connection begins with these bytes.
+    /// Chooses the curves from the first bytes of a client's connection.
     pub(crate) fn for_hello(mut bytes: &[u8]) -> Self {
         let mut acceptor = Acceptor::default();
         let hello = acceptor.read_tls(&mut bytes).ok().and_then(|_| acceptor.accept().ok()?);
@@ -101,7 +102,7 @@ impl Curves {
 
 const FAST_CURVES: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
-/// The listener's configuration, from stores that are read.
+/// Builds a listener's configuration from loaded stores.
 pub(crate) fn server(
     settings: &TlsSettings,
     stores: &Stores,
@@ -114,7 +115,7 @@ pub(crate) fn server(
     let identity = stores.identity.as_ref();
     let identity = identity.ok_or_else(|| {
         TlsError::Setting(
-            "a listener with TLS needs ssl.keystore.location or ssl.keystore.key".to_owned(),
+            "a TLS listener needs ssl.keystore.location or ssl.keystore.key".to_owned(),
         )
     })?;
     let builder = ServerConfig::builder_with_provider(provider)
@@ -136,7 +137,7 @@ pub(crate) fn server(
     Ok(Arc::new(config))
 }
 
-/// The configuration of outbound connections, from stores that are read.
+/// Builds the configuration for outbound connections from loaded stores.
 pub(crate) fn client(
     settings: &TlsSettings,
     stores: &Stores,
@@ -165,22 +166,21 @@ fn trust(settings: &TlsSettings, stores: &Stores) -> Result<Trust, TlsError> {
     Ok(Trust::new(trusted(stores)?, revocation))
 }
 
-/// The configured certificates, or the default ones.
+/// The configured trusted certificates, or the default ones.
 fn trusted(stores: &Stores) -> Result<Vec<X509>, TlsError> {
     stores.trusted.clone().map_or_else(default_trust::certificates, Ok)
 }
 
 fn unusable(error: rustls::Error) -> TlsError {
-    TlsError::Setting(format!("ssl.enabled.protocols and ssl.cipher.suites do not fit: {error}"))
+    TlsError::Setting(format!(
+        "ssl.enabled.protocols and ssl.cipher.suites are incompatible: {error}"
+    ))
 }
 
-#[allow(
-    deprecated,
-    reason = "it has no post-quantum key exchange, which Java's clients do not have either"
-)]
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, but so do Java clients")]
 fn provider(settings: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
     let mut provider = ring::default_provider();
-    // As Java and openssl, a client offers the fast curves first.
+    // Like Java and OpenSSL, a client offers the fast curves first.
     provider.kx_groups.sort_by_key(|group| !FAST_CURVES.contains(&group.name()));
     if !settings.cipher_suites.is_empty() {
         let all = std::mem::take(&mut provider.cipher_suites);
@@ -191,7 +191,7 @@ fn provider(settings: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
         if provider.cipher_suites.is_empty() {
             let known: Vec<_> = all.iter().map(|suite| cipher_suite_name(suite.suite())).collect();
             return Err(TlsError::Setting(format!(
-                "ssl.cipher.suites names none of {}",
+                "ssl.cipher.suites lists no supported cipher suite; use one of {}",
                 known.join(", ")
             )));
         }
@@ -205,14 +205,14 @@ fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVers
     let found: Vec<_> = all.iter().filter(|(name, _)| enabled(name)).map(|(_, v)| *v).collect();
     if found.is_empty() && !settings.protocols.is_empty() {
         return Err(TlsError::Setting(format!(
-            "ssl.enabled.protocols is {}, of which nothing is safe: add TLSv1.2 or TLSv1.3",
+            "ssl.enabled.protocols={} lists no secure protocol; add TLSv1.2 or TLSv1.3",
             settings.protocols.join(",")
         )));
     }
     Ok(if found.is_empty() { vec![&TLS13, &TLS12] } else { found })
 }
 
-/// Name of a cipher suite as Java prints it, for example `TLS_AES_256_GCM_SHA384`.
+/// The Java name of a cipher suite, for example `TLS_AES_256_GCM_SHA384`.
 pub fn cipher_suite_name(suite: CipherSuite) -> &'static str {
     match suite {
         CipherSuite::TLS13_AES_256_GCM_SHA384 => "TLS_AES_256_GCM_SHA384",
@@ -222,7 +222,7 @@ pub fn cipher_suite_name(suite: CipherSuite) -> &'static str {
     }
 }
 
-/// Name of a protocol version as Java prints it, for example `TLSv1.3`.
+/// The Java name of a protocol version, for example `TLSv1.3`.
 pub fn protocol_name(version: ProtocolVersion) -> &'static str {
     match version {
         ProtocolVersion::TLSv1_3 => "TLSv1.3",
@@ -231,7 +231,7 @@ pub fn protocol_name(version: ProtocolVersion) -> &'static str {
     }
 }
 
-/// The keys of a store, of which each connection uses the first that its peer can check.
+/// The keys of a key store. Each connection uses the first key whose signatures its peer can verify.
 struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {

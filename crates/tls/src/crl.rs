@@ -1,4 +1,4 @@
-//! One certificate revocation list (RFC 5280, section 5), parsed and verified by OpenSSL.
+//! A certificate revocation list (RFC 5280, section 5), parsed and verified by OpenSSL.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -15,32 +15,32 @@ use crate::extensions::{Extensions, ISSUING_DISTRIBUTION_POINT};
 use crate::trust::is_same_name;
 use crate::{ber, name, pem};
 
-/// How far the CA's clock may be from ours, as in Java.
+/// The tolerated skew between the CA's clock and the local clock, as in Java.
 const CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
 
 /// A certificate revocation list. Its signature is verified when it is used.
 #[derive(Clone)]
 pub struct Crl {
     list: Arc<X509Crl>,
-    /// Compared instead of the whole list.
+    /// The SHA-256 of the list, used for equality instead of comparing the entire list.
     digest: [u8; 32],
-    /// The key that the signature was verified with, and the scope. Both take a pass over the whole list.
+    /// The key that verified the signature, and the scope. Cached because each requires a pass over the entire list.
     verified: Arc<OnceLock<(PKey<Public>, Option<Scope>)>>,
 }
 
 impl Crl {
-    /// Reads one list in DER, or any number in PEM. Errors call the bytes `place`.
+    /// Parses one DER list, or any number of PEM lists. `place` names the source in errors.
     ///
     /// # Errors
-    /// There is no list, or one is corrupt.
+    /// Fails if there is no list or a list is corrupt.
     pub fn parse_all(bytes: &[u8], place: &str) -> Result<Vec<Self>, TlsError> {
         let malformed = |reason| Fault::malformed(reason).at(place);
         let parse = |der: &[u8]| {
             let list = X509Crl::from_der(der)
-                .map_err(|_| malformed("it is corrupt, or is no CRL in PEM or DER"))?;
+                .map_err(|_| malformed("it is corrupt or contains no CRL in PEM or DER format"))?;
             if list.to_der().is_ok_and(|own| own.len() < der.len()) {
                 return Err(malformed(
-                    "it has bytes after its CRL; several CRLs must all be in PEM",
+                    "it has trailing bytes after its CRL; a file with several CRLs must be in PEM format",
                 ));
             }
             Ok(Self {
@@ -49,7 +49,7 @@ impl Crl {
                 verified: Arc::default(),
             })
         };
-        // Text has no zero byte, and the signature of a CRL begins with one.
+        // PEM text contains no zero byte, whereas the signature of a DER CRL begins with one.
         match (bytes.contains(&0), bytes.first()) {
             (true, Some(0x30)) | (_, None) => Ok(vec![parse(bytes)?]),
             (true, _) => Err(malformed(pem::NOT_TEXT)),
@@ -64,8 +64,9 @@ impl Crl {
         }
     }
 
-    /// Whether a cache must keep this list beside newly fetched ones: it has been verified, is still valid, and none of them is
-    /// a list of the same CA and scope that is at least as new. Otherwise a stale mirror could undo a revocation.
+    /// Whether a cache must keep this list alongside newly fetched ones. That is the case if it has been verified, is
+    /// still valid, and no fetched list of the same CA and scope is at least as new. Otherwise a stale mirror could
+    /// undo a revocation.
     pub fn outlasts(&self, fetched: &[Self], now: WallTime) -> bool {
         let Some((key, scope)) = self.verified.get() else { return false };
         let replaces = |new: &Self| {
@@ -81,17 +82,17 @@ impl Crl {
         self.next_update().is_some_and(|it| now < it) && !fetched.iter().any(replaces)
     }
 
-    /// Distinguished name of the CA.
+    /// The CA's distinguished name.
     pub fn issuer(&self) -> String {
         name::rfc2253(self.list.issuer_name()).unwrap_or_default()
     }
 
-    /// When the CA promises the next list. From 15 minutes later this one is no longer used.
+    /// When the CA will issue the next list. This list is no longer used 15 minutes after that time.
     pub fn next_update(&self) -> Option<WallTime> {
         wall_time(self.list.next_update()?)
     }
 
-    /// Whether it has an entry for the certificate. Neither signature nor dates are checked.
+    /// Whether the list has an entry for the certificate. Checks neither the signature nor the dates.
     pub(crate) fn lists(&self, certificate: &X509) -> bool {
         self.names_issuer_of(certificate)
             && matches!(self.list.get_by_cert(certificate), CrlStatus::Revoked(_))
@@ -120,8 +121,8 @@ impl Crl {
         is_valid
     }
 
-    /// Fails with the reason why a missing entry does not prove that the certificate is good. The list must have passed
-    /// [`Self::is_signed_by`].
+    /// Checks that the absence of an entry proves that the certificate is not revoked; otherwise returns the reason.
+    /// The list must have passed [`Self::is_signed_by`].
     pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
         if !self.has_begun(now) {
             return Err(format!("its CRL is not valid before {}", self.list.last_update()));
@@ -152,17 +153,17 @@ impl fmt::Debug for Crl {
     }
 }
 
-/// The certificates for which a list is complete (RFC 5280, section 5.2.5).
+/// The set of certificates that a list fully covers (RFC 5280, section 5.2.5).
 #[derive(Default, PartialEq)]
 struct Scope {
-    /// If set, only those that name one of these distribution points.
+    /// If set, only certificates that name one of these distribution points.
     urls: Option<Vec<Vec<u8>>>,
     excludes_cas: bool,
     excludes_end_entities: bool,
 }
 
 impl Scope {
-    /// `None` if the list is complete for no certificate.
+    /// Returns `None` if the list fully covers no certificate.
     fn of(list: &X509Crl) -> Option<Self> {
         let mut scope = Self::default();
         for extension in Extensions::of_crl(list)?.0 {
@@ -175,7 +176,7 @@ impl Scope {
         Some(scope)
     }
 
-    /// Fails for the fields that make a list partial or indirect.
+    /// Fails on fields that make a list partial or indirect.
     fn parse(der: &[u8]) -> ASN1Result<Self> {
         ber::parse(der, |value| {
             value.read_sequence(|fields| {
@@ -214,7 +215,7 @@ impl Scope {
     }
 }
 
-/// The URLs at which a certificate says that its CRL is.
+/// The URLs of a certificate's CRL distribution points.
 pub(crate) fn distribution_points(certificate: &X509Ref) -> Vec<String> {
     let points = certificate.crl_distribution_points();
     let names = points.iter().flatten().filter_map(|point| point.distpoint()?.fullname()).flatten();

@@ -1,4 +1,4 @@
-//! The certificates that are trusted when the settings name no trust store.
+//! The certificates that are trusted when no trust store is configured.
 
 use std::error::Error as _;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::error::TlsError;
 use crate::settings::{StoreType, TlsSettings};
 use crate::{pem, store};
 
-/// Where systems have the certificates that they trust, in PEM.
+/// The locations of the system's PEM CA bundle on common platforms.
 const SYSTEM_STORES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -23,21 +23,21 @@ const SYSTEM_STORES: [&str; 6] = [
 
 static DEFAULT_STORE: OnceLock<TlsSettings> = OnceLock::new();
 
-/// Replaces the system's certificates by a JKS, PKCS12 or PEM store for the whole process, as Java's `javax.net.ssl.trustStore` does.
-/// The file is read when a configuration needs it.
+/// Replaces the system's certificates with a JKS, PKCS12 or PEM store for the entire process, like Java's
+/// `javax.net.ssl.trustStore`. The file is read when a configuration needs it.
 ///
 /// # Panics
-/// If it is called twice.
+/// Panics if called twice.
 pub fn set_default_trust_store(path: PathBuf, password: Option<Secret>) {
     let settings = TlsSettings {
         trust_store: Some(path),
         trust_store_password: password,
         ..Default::default()
     };
-    assert!(DEFAULT_STORE.set(settings).is_ok(), "the default trust store is set once");
+    assert!(DEFAULT_STORE.set(settings).is_ok(), "the default trust store may be set only once");
 }
 
-/// `None` if no default store is set.
+/// Reads the default trust store; returns `None` if none is set.
 pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
     let settings = DEFAULT_STORE.get()?;
     let as_pem = TlsSettings { trust_store_type: StoreType::Pem, ..settings.clone() };
@@ -49,19 +49,19 @@ pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
 }
 
 pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
-    // Java falls back to its own certificates if the file is missing, which trusts more than was configured.
+    // Java falls back to its bundled certificates if the file is missing, which would trust more than was configured.
     if let Some(found) = read_store() {
         return found;
     }
     let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    // One certificate that cannot be parsed is not trusted, and does not make the others unusable.
+    // An unparsable certificate is skipped and does not invalidate the others.
     let mut found = texts.filter_map(|text| {
         let sections = pem::sections(&text, "CERTIFICATE").ok()?;
         Some(Vec::from_iter(sections.iter().filter_map(|it| X509::from_der(&it.bytes).ok())))
     });
     found.find(|found| !found.is_empty()).ok_or_else(|| {
         TlsError::Setting(
-            "no ssl.truststore.location, and the system has no trusted certificates either"
+            "ssl.truststore.location is not set, and no system CA certificates were found"
                 .to_owned(),
         )
     })

@@ -1,4 +1,4 @@
-//! What can be wrong with settings and stores. No error contains a password or a key.
+//! Errors in settings and stores. No error contains a password or a key.
 
 use std::sync::Arc;
 use std::{fmt, io};
@@ -7,53 +7,54 @@ use openssl::asn1::Asn1Time;
 use ottla_types::WallTime;
 use rustls::{CertificateError, OtherError};
 
-/// Why there is no configuration. `place` is the file, or the setting that has the store in itself.
+/// An error that prevents building a TLS configuration. `place` is the file, or the setting that holds the store
+/// inline.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// Settings that contradict each other or are unknown.
+    /// Settings conflict or have an unknown value.
     #[error("{0}")]
     Setting(String),
-    /// The file cannot be read.
-    #[error("{place} cannot be read")]
+    /// Reading the file failed.
+    #[error("failed to read {place}")]
     Unreadable {
         /// The store.
         place: String,
-        /// The system's error.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The password does not open the store, or its key.
-    #[error("{place}: the password of the {what} is wrong")]
+    /// The password of the store or its key is wrong.
+    #[error("{place}: the {what} password is wrong")]
     WrongPassword {
         /// The store.
         place: String,
         /// `store` or `key`.
         what: &'static str,
     },
-    /// The store is encrypted, and there is no password.
-    #[error("{place}: the {what} is encrypted, and no password is configured")]
+    /// The store or its key is encrypted, but no password is configured.
+    #[error("{place}: the {what} is encrypted, but no password is configured")]
     NoPassword {
         /// The store.
         place: String,
         /// `store` or `key`.
         what: &'static str,
     },
-    /// The content has another format, is damaged, or is encrypted in a way that is not supported.
+    /// The content is in a different format, is corrupt, or uses unsupported encryption.
     #[error("{place} cannot be used: {reason}")]
     Malformed {
         /// The store.
         place: String,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
-    /// A key store without a private key.
+    /// A key store has no private key.
     #[error("{place} has no private key")]
     NoPrivateKey {
         /// The store.
         place: String,
     },
-    /// A store without any certificate, or a key without its own.
+    /// A trust store has no certificates, or a key has no certificate.
     #[error("{place} has no certificate{}", if *.trusted { " to trust" } else { " for its key" })]
     NoCertificate {
         /// The store.
@@ -61,32 +62,32 @@ pub enum TlsError {
         /// Whether it is a trust store.
         trusted: bool,
     },
-    /// The private key is not that of the first certificate.
+    /// The private key does not match the first certificate.
     #[error("{place}: the private key does not belong to the certificate of {name}")]
     KeyDoesNotFit {
         /// The store.
         place: String,
-        /// Distinguished name of the certificate.
+        /// The certificate's distinguished name.
         name: String,
     },
-    /// The certificate is no longer valid.
-    #[error("{place}: the certificate of {name} has expired {} days ago", days(*.expired, *.now))]
+    /// The certificate has expired.
+    #[error("{place}: the certificate of {name} expired {} days ago", days(*.expired, *.now))]
     Expired {
         /// The store.
         place: String,
-        /// Distinguished name of the certificate.
+        /// The certificate's distinguished name.
         name: String,
         /// When it expired.
         expired: WallTime,
         /// The time of the check.
         now: WallTime,
     },
-    /// A new store differs from the one in use in a way that Kafka does not allow while a listener runs.
-    #[error("{place} is not taken over: {reason}")]
+    /// A new store differs from the one in use in a way that Kafka does not allow on a running listener.
+    #[error("rejected the new {place}: {reason}")]
     NotAllowed {
         /// The store.
         place: String,
-        /// What differs.
+        /// The disallowed difference.
         reason: String,
     },
 }
@@ -95,7 +96,7 @@ fn days(from: WallTime, to: WallTime) -> i64 {
     (to.as_millis() - from.as_millis()) / 86_400_000
 }
 
-/// What a parser of a store found, which does not know the store's name.
+/// An error from a store parser, which does not know the store's name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     WrongPassword(&'static str),
@@ -120,11 +121,11 @@ impl Fault {
 
 impl From<yasna::ASN1Error> for Fault {
     fn from(_: yasna::ASN1Error) -> Self {
-        Self::Malformed("it is corrupt or has another format (invalid ASN.1)".to_owned())
+        Self::Malformed("it is corrupt or in a different format (invalid ASN.1)".to_owned())
     }
 }
 
-/// Why a peer's certificate is rejected, where rustls has no error of its own for it.
+/// The reason for rejecting a peer's certificate, for cases that rustls has no error for.
 #[derive(thiserror::Error)]
 #[error("{0}")]
 struct Rejection(String);
@@ -140,7 +141,7 @@ pub(crate) fn rejection(reason: String) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(Rejection(reason))))
 }
 
-/// The text of a handshake error, with the plain reason if this crate has rejected a certificate.
+/// Formats a handshake error, with a readable reason if this crate rejected a certificate.
 pub fn handshake_error_text(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {

@@ -1,11 +1,11 @@
-//! The extensions of certificates and CRLs for which crate `openssl` has no accessor.
+//! Certificate and CRL extensions for which the `openssl` crate has no accessor.
 
 use openssl::x509::{X509CrlRef, X509Ref};
 use yasna::{ASN1Result, BERReader, Tag};
 
 use crate::ber;
 
-/// Object identifiers, as the content bytes of their encoding.
+/// Object identifiers, as the content bytes of their DER encoding.
 pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 17];
 pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
 pub(crate) const ISSUING_DISTRIBUTION_POINT: &[u8] = &[0x55, 0x1d, 28];
@@ -16,7 +16,7 @@ pub(crate) const NETSCAPE_CERT_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 
 pub(crate) struct Extension {
     pub(crate) oid: Vec<u8>,
     pub(crate) is_critical: bool,
-    /// DER.
+    /// The DER-encoded value.
     pub(crate) value: Vec<u8>,
 }
 
@@ -24,17 +24,17 @@ pub(crate) struct Extension {
 pub(crate) struct Extensions(pub(crate) Vec<Extension>);
 
 impl Extensions {
-    /// `None` if they are malformed.
+    /// Returns `None` if the extensions are malformed.
     pub(crate) fn of_certificate(certificate: &X509Ref) -> Option<Self> {
         Self::parse(&certificate.to_der().ok()?, Tag::context(3)).ok()
     }
 
-    /// `None` if they are malformed.
+    /// Returns `None` if the extensions are malformed.
     pub(crate) fn of_crl(crl: &X509CrlRef) -> Option<Self> {
         Self::parse(&crl.to_der().ok()?, Tag::context(0)).ok()
     }
 
-    /// In both structures the extensions are the field of the signed part that has this tag.
+    /// In both certificates and CRLs, the extensions are the field with this tag in the signed part.
     fn parse(der: &[u8], tag: Tag) -> ASN1Result<Self> {
         let parts = yasna::parse_ber(der, |all| all.collect_sequence_of(|part| part.read_der()))?;
         let mut found = Vec::new();
@@ -54,7 +54,7 @@ impl Extensions {
         self.0.iter().find(|extension| extension.oid == oid)
     }
 
-    /// Whether the basic constraints say `CA:TRUE`.
+    /// Whether the basic constraints contain `CA:TRUE`.
     pub(crate) fn is_ca(&self) -> bool {
         let Some(constraints) = self.get(BASIC_CONSTRAINTS) else { return false };
         let is_ca = ber::parse(&constraints.value, |value| {

@@ -1,6 +1,6 @@
-//! Issues certificates for clusters that have no CA of their own: a self-signed CA, and those of nodes.
+//! Issues certificates for clusters without their own CA: a self-signed CA certificate and node certificates.
 //!
-//! Keys are on P-256, which every Kafka client supports. Nothing is written here: the caller has the files.
+//! Keys use P-256, which every Kafka client supports. This module writes no files; the caller does.
 
 use openssl::asn1::{Asn1Time, Asn1Type};
 use openssl::bn::{BigNum, MsbOption};
@@ -21,12 +21,12 @@ use crate::certificate::{subject, wall_time};
 use crate::error::{Fault, TlsError};
 use crate::pem;
 
-/// For how long a certificate is valid.
+/// A certificate's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// When it begins.
+    /// The start of the period.
     pub begins: WallTime,
-    /// When it ends.
+    /// The end of the period.
     pub expires: WallTime,
 }
 
@@ -35,7 +35,7 @@ pub struct Validity {
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its key, not encrypted.
+    /// The unencrypted private key.
     pub key: Secret,
 }
 
@@ -54,15 +54,15 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new self-signed one with this common name.
+    /// Creates a self-signed CA with this common name.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system's random number generator is unavailable.
     pub fn new(name: &str, validity: Validity) -> Result<Self, TlsError> {
         let create = || {
             let (mut builder, key) = begin(name, validity)?;
             builder.set_issuer_name(&*common_name(name)?)?;
-            // It may issue certificates of nodes, but not of other CAs.
+            // The CA may issue node certificates, but no intermediate CAs.
             builder
                 .append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
             builder
@@ -75,10 +75,10 @@ impl Authority {
         create().map_err(not_issued)
     }
 
-    /// One that was created earlier, from its files.
+    /// Loads an existing CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// They are corrupt or do not belong together. `place` is named then.
+    /// Fails if they are corrupt or do not match. `place` names them in the error.
     pub fn open(certificate: &str, key: &Secret, place: &str) -> Result<Self, TlsError> {
         let issued = Issued { certificate: certificate.to_owned(), key: key.clone() };
         let malformed = |reason| Fault::malformed(reason).at(place);
@@ -96,16 +96,16 @@ impl Authority {
         Ok(Self { certificate, key, issued, expires })
     }
 
-    /// Its certificate, which clients and nodes trust, and its key, which signs others.
+    /// The CA certificate, which clients and nodes trust, and its signing key, both in PEM.
     pub fn files(&self) -> &Issued {
         &self.issued
     }
 
-    /// A server and client certificate with this common name, for these host names and addresses. It expires with the CA at
-    /// the latest.
+    /// Issues a server and client certificate with this common name, for these host names and IP addresses. It expires
+    /// no later than the CA.
     ///
     /// # Errors
-    /// One of them is no host name, or the system gives no random numbers.
+    /// Fails if a host is invalid or the system's random number generator is unavailable.
     pub fn issue(
         &self,
         name: &str,
@@ -117,7 +117,11 @@ impl Authority {
             match ServerName::try_from(host.as_str()) {
                 Ok(ServerName::IpAddress(_)) => names.ip(host),
                 Ok(_) => names.dns(host),
-                Err(_) => return Err(TlsError::Setting(format!("{host:?} is no name of a host"))),
+                Err(_) => {
+                    return Err(TlsError::Setting(format!(
+                        "{host:?} is not a valid host name or IP address"
+                    )));
+                }
             };
         }
         let validity = Validity { expires: validity.expires.min(self.expires), ..validity };
@@ -141,10 +145,10 @@ impl Authority {
 }
 
 fn not_issued(error: ErrorStack) -> TlsError {
-    TlsError::Setting(format!("the certificate cannot be issued: {error}"))
+    TlsError::Setting(format!("failed to issue the certificate: {error}"))
 }
 
-/// A new key, and a certificate for it that still lacks its issuer and usage.
+/// Generates a key, and starts a certificate for it that still lacks its issuer and key usage.
 fn begin(name: &str, validity: Validity) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
     let key = PKey::from_ec_key(EcKey::generate(&curve)?)?;
@@ -166,7 +170,7 @@ fn begin(name: &str, validity: Validity) -> Result<(X509Builder, PKey<Private>),
 
 fn common_name(name: &str) -> Result<X509Name, ErrorStack> {
     let mut builder = X509Name::builder()?;
-    // With an explicit type, a host name may be longer than the 64 characters of X.520.
+    // An explicit string type allows host names longer than the 64 characters of X.520.
     builder.append_entry_by_nid_with_type(Nid::COMMONNAME, name, Asn1Type::UTF8STRING)?;
     Ok(builder.build())
 }

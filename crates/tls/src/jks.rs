@@ -1,6 +1,6 @@
-//! JKS, Java's own format of key stores until version 8 (`sun.security.provider.JavaKeyStore`).
+//! JKS, Java's default key store format up to version 8 (`sun.security.provider.JavaKeyStore`).
 //!
-//! JCEKS, its relative with other encryption, is not read.
+//! JCEKS, a related format with different encryption, is not supported.
 
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
@@ -15,7 +15,7 @@ pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const PROTECTION: &[u64] = &[1, 3, 6, 1, 4, 1, 42, 2, 17, 1, 1];
 const SHA1_OUTPUT_LEN: usize = 20;
 
-/// Reads all entries. Without a password the store is not checked, as in Java.
+/// Reads all entries. As in Java, the store's integrity is not checked without a password.
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
     let (body, digest) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
     if let Some(password) = passwords.store {
@@ -32,7 +32,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
     for _ in 0..count {
         let kind = input.number()?;
         let alias = input.text()?;
-        // When it was made.
+        // Skip the creation time.
         input.take(8)?;
         let entry = match kind {
             1 => {
@@ -47,7 +47,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
                 Entry { alias, chain, key }
             }
             2 => Entry { alias, chain: vec![input.certificate(version)?], key: None },
-            _ => return Err(Fault::Malformed("it has entries of an unknown kind".to_owned())),
+            _ => return Err(Fault::Malformed("it has an entry of unknown type".to_owned())),
         };
         entries.push(entry);
     }
@@ -55,19 +55,19 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
 }
 
 fn short() -> Fault {
-    Fault::Malformed("it ends too early".to_owned())
+    Fault::Malformed("it is truncated".to_owned())
 }
 
-/// Two bytes for each character.
+/// Encodes the password as UTF-16BE.
 fn wide(password: &str) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(password.encode_utf16().flat_map(u16::to_be_bytes).collect())
 }
 
-/// The key is mixed with a stream of hashes that begins with a salt, and has a hash of itself behind it.
+/// Decrypts a key. The key is XORed with a hash chain seeded by a salt, and is followed by a checksum.
 fn open_key(sealed: &[u8], password: &str) -> Result<PKey<Private>, Fault> {
     let (Algorithm { oid, .. }, data) = pbe::parse_encrypted_key(sealed)?;
     if oid.components() != PROTECTION {
-        return Err(Fault::malformed("its key is encrypted in an unknown way"));
+        return Err(Fault::malformed("its key is encrypted with an unknown algorithm"));
     }
     let (salt, data) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
     let (data, check) = data.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(short)?;
@@ -86,7 +86,7 @@ fn open_key(sealed: &[u8], password: &str) -> Result<PKey<Private>, Fault> {
     }
 }
 
-/// What is not read yet.
+/// The remaining input.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {

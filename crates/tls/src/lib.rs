@@ -1,11 +1,10 @@
-//! TLS as Kafka's users have it set up: their stores, protocols and cipher suites, for rustls.
+//! Kafka-compatible TLS for rustls: the stores, protocols and cipher suites that Kafka users already configure.
 //!
-//! [`TlsSettings`] are Kafka's `ssl.*` settings, and make configurations of rustls, with ring as the provider and OpenSSL
-//! for certificates. A
-//! [`ServerTls`] or [`ClientTls`] holds one that can be exchanged while it is in use. An [`Authority`] makes certificates for
-//! clusters that have none.
+//! [`TlsSettings`] holds Kafka's `ssl.*` settings and builds rustls configurations, with ring as the crypto provider
+//! and OpenSSL for certificates. A [`ServerTls`] or [`ClientTls`] holds a configuration that can be replaced while it
+//! is in use. An [`Authority`] issues certificates for clusters that have none.
 //!
-//! What this crate is not: it opens no connection, watches no file and has no clock.
+//! This crate opens no connections, watches no files and reads no clock.
 
 #![doc = include_str!("../README.md")]
 

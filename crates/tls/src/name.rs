@@ -1,10 +1,10 @@
-//! Distinguished names as Java prints them (`X500Principal.getName()`, RFC 2253), from which Kafka makes principals.
+//! Distinguished names as Java prints them (`X500Principal.getName()`, RFC 2253), from which Kafka derives principals.
 
 use std::fmt::Write;
 
 use openssl::x509::X509NameRef;
 
-/// Attributes that have a keyword in RFC 2253. All others appear as their number and the encoded value.
+/// The attributes that have a keyword in RFC 2253. All others are printed as their OID and hex-encoded value.
 const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
@@ -17,10 +17,10 @@ const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
 ];
 
-/// String types: UTF8, Printable, T61, IA5, General, Universal and BMP.
+/// The tags of the string types: UTF8, Printable, T61, IA5, General, Universal and BMP.
 const TEXTS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
 
-/// The text of a name; `None` if it is malformed.
+/// Formats a name; returns `None` if it is malformed.
 pub(crate) fn rfc2253(name: &X509NameRef) -> Option<String> {
     format_name(&name.to_der().ok()?)
 }
@@ -43,7 +43,7 @@ fn format_name(der: &[u8]) -> Option<String> {
     Some(parts.collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// `whole` is the value with its tag and length.
+/// `encoded` is the value including its tag and length.
 fn format_attribute(oid: &[u8], value: &[u8], whole: &[u8]) -> Option<String> {
     let mut out = String::new();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid);
@@ -58,13 +58,14 @@ fn format_attribute(oid: &[u8], value: &[u8], whole: &[u8]) -> Option<String> {
     }
     out.push('#');
     for byte in whole {
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(out, "{byte:02x}");
     }
     Some(out)
 }
 
-/// Parts have up to 128 bits, as those that are UUIDs. A longer one is rejected, so that no two types look alike.
+/// Appends an OID in dotted form. Arcs may have up to 128 bits, as UUID arcs do. Longer ones are rejected, so that no
+/// two attribute types print the same.
 fn push_number(oid: &[u8], out: &mut String) -> Option<()> {
     let mut value = 0u128;
     let mut first = true;
@@ -116,7 +117,7 @@ mod tests {
         encode(SEQUENCE, &[&encode(OID, &[oid]), &encode(tag, &[value])])
     }
 
-    /// What Java 17 prints for the same names.
+    /// The expected strings are Java 17's output for the same names.
     #[test]
     fn names_are_printed_as_java_does() {
         let set = |parts: &[&[u8]]| encode(SET, parts);
@@ -137,7 +138,7 @@ mod tests {
         assert_eq!(text(&other).unwrap(), "CN=a\\+b\\<c\\>\\;\\\"d\\\\\\#é/ü");
     }
 
-    /// The example of ITU-T X.667 for a type that is a UUID, and one that has more bits.
+    /// Uses the UUID-based OID from the example in ITU-T X.667, and one with a longer arc.
     #[test]
     fn types_of_attributes_are_told_apart() {
         let of_uuid = [

@@ -1,6 +1,6 @@
-//! Password-based encryption in keys and key stores: PBES2 (RFC 8018) and the older schemes of PKCS #12 (RFC 7292).
+//! Password-based encryption of keys and key stores: PBES2 (RFC 8018) and the older PKCS #12 schemes (RFC 7292).
 //!
-//! Iteration counts come from the store. They are bounded, so that a store cannot keep a node busy for long.
+//! Iteration counts come from the store, and are bounded so that a store cannot keep a node busy for long.
 
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockDecryptMut, InnerIvInit, KeyIvInit};
@@ -24,7 +24,7 @@ type Plaintext = Zeroizing<Vec<u8>>;
 /// An AlgorithmIdentifier.
 pub(crate) struct Algorithm {
     pub(crate) oid: ObjectIdentifier,
-    /// Encoded; empty if there are none.
+    /// The DER-encoded parameters; empty if there are none.
     parameters: Vec<u8>,
 }
 
@@ -37,7 +37,7 @@ impl Algorithm {
         })
     }
 
-    /// Decrypts an ASN.1 element. `what` is named in errors.
+    /// Decrypts an ASN.1 element. `what` names it in errors.
     pub(crate) fn decrypt(
         &self,
         data: &[u8],
@@ -50,9 +50,9 @@ impl Algorithm {
                 .iter()
                 .map(|password| self.decrypt_pkcs12(*scheme, data, password))
                 .collect::<Result<_, _>>()?,
-            _ => return Err(unsupported("its encryption")),
+            _ => return Err(unsupported("its encryption scheme")),
         };
-        // A wrong password gives correct padding once in 256 times.
+        // A wrong password yields valid padding once in 256 tries.
         let is_element = |plain: &Plaintext| {
             let skip = |it: BERReader<'_, '_>| it.read_der().map(Zeroizing::new);
             ber::parse(plain, skip).is_ok()
@@ -60,7 +60,7 @@ impl Algorithm {
         candidates.into_iter().flatten().find(is_element).ok_or(Fault::WrongPassword(what))
     }
 
-    /// `None` if the padding is wrong.
+    /// Returns `None` if the padding is invalid.
     fn decrypt_pbes2(&self, data: &[u8], password: &str) -> Result<Option<Plaintext>, Fault> {
         let (derivation, encryption) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((Self::read(it.next())?, Self::read(it.next())?)))
@@ -74,7 +74,7 @@ impl Algorithm {
         };
         let iv = ber::parse(&encryption.parameters, |iv| iv.read_bytes())?;
         if Some(iv.len()) != cipher.iv_len() {
-            return Err(Fault::malformed("the IV of its cipher has a wrong length"));
+            return Err(Fault::malformed("its cipher IV has the wrong length"));
         }
         let key = derivation.derive_pbkdf2(password, cipher.key_len())?;
         Ok(symm::decrypt(cipher, &key, Some(&iv), data).ok().map(Zeroizing::new))
@@ -82,7 +82,7 @@ impl Algorithm {
 
     fn derive_pbkdf2(&self, password: &str, len: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
         if self.oid.components() != &[1, 2, 840, 113_549, 1, 5, 12] {
-            return Err(unsupported("its key derivation"));
+            return Err(unsupported("its key derivation function"));
         }
         let (salt, count, function) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|fields| {
@@ -97,16 +97,16 @@ impl Algorithm {
             Some([1, 2, 840, 113_549, 2, 9]) => MessageDigest::sha256(),
             Some([1, 2, 840, 113_549, 2, 10]) => MessageDigest::sha384(),
             Some([1, 2, 840, 113_549, 2, 11]) => MessageDigest::sha512(),
-            Some(_) => return Err(unsupported("the digest of its key derivation")),
+            Some(_) => return Err(unsupported("the digest of its key derivation function")),
         };
         let (count, mut key) =
             (iterations(count)?.unsigned_abs() as usize, Zeroizing::new(vec![0; len]));
         openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
-            .map_err(|error| Fault::Malformed(format!("its key cannot be derived: {error}")))?;
+            .map_err(|error| Fault::Malformed(format!("key derivation failed: {error}")))?;
         Ok(key)
     }
 
-    /// `None` if the padding is wrong.
+    /// Returns `None` if the padding is invalid.
     fn decrypt_pkcs12(
         &self,
         scheme: u64,
@@ -132,7 +132,7 @@ impl Algorithm {
             }
             5 => Ok(rc2(16)),
             6 => Ok(rc2(5)),
-            _ => Err(unsupported("its encryption")),
+            _ => Err(unsupported("its encryption scheme")),
         }
     }
 }
@@ -150,7 +150,8 @@ pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, 
     store::parse_key(&algorithm.decrypt(&data, password, "key")?)
 }
 
-/// A password as PKCS #12 encodes it: UTF-16 with a terminator. Some programs leave the terminator out of an empty one.
+/// The PKCS #12 encodings of a password to try: UTF-16 with a terminator and, for an empty password, also without one,
+/// as some programs write it.
 pub(crate) fn pkcs12_passwords(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
     let encoded = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
     [encoded].into_iter().chain(password.is_empty().then(Vec::new)).map(Zeroizing::new).collect()
@@ -159,13 +160,13 @@ pub(crate) fn pkcs12_passwords(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
 pub(crate) fn iterations(count: u32) -> Result<i32, Fault> {
     let count = i32::try_from(count).ok().filter(|count| (1..=ITERATIONS_MAX).contains(count));
     count.ok_or_else(|| {
-        Fault::Malformed(format!("an iteration count is not within 1 to {ITERATIONS_MAX}"))
+        Fault::Malformed(format!("an iteration count is outside the range 1 to {ITERATIONS_MAX}"))
     })
 }
 
 pub(crate) fn unsupported(what: &str) -> Fault {
     Fault::Malformed(format!(
-        "{what} is not supported; write the store again with the defaults of a current keytool or openssl"
+        "{what} is not supported; recreate the store with the defaults of a current keytool or openssl"
     ))
 }
 

@@ -1,5 +1,5 @@
-//! PEM as Kafka reads it: text around the sections, and line breaks that a properties file has made into blanks, do no
-//! harm.
+//! Parses PEM as leniently as Kafka does: text around the sections is ignored, and line breaks may have been turned
+//! into spaces by a properties file.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,11 +10,11 @@ use zeroize::Zeroizing;
 use crate::error::Fault;
 use crate::{pbe, store};
 
-/// Why a file that should be PEM is none.
+/// The error reason for a PEM file that is not text.
 pub(crate) const NOT_TEXT: &str =
     "it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text";
 
-/// The text of a store.
+/// Decodes a PEM store as text.
 pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, Fault> {
     let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
     if text.contains('\0') && !text.contains("-----BEGIN ") {
@@ -30,7 +30,7 @@ pub(crate) struct Section<'a> {
     pub(crate) bytes: Zeroizing<Vec<u8>>,
 }
 
-/// All certificates, in their order.
+/// Parses all certificates, in order.
 pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, Fault> {
     sections(text, "CERTIFICATE")?.iter().map(|it| store::parse_certificate(&it.bytes)).collect()
 }
@@ -50,13 +50,14 @@ pub(crate) fn private_key(
     }
 }
 
-/// Those whose label ends so. Errors do not have the label itself: with a corrupt line, a whole key stands there.
+/// Returns the sections whose label ends with `suffix`. Errors never include the label itself, because after a corrupt
+/// line it could contain an entire key.
 pub(crate) fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a>>, Fault> {
     const DASHES: &str = "-----";
     let mut found = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once("-----BEGIN ") {
-        let unended = || Fault::Malformed("a PEM section has no end".to_owned());
+        let unended = || Fault::Malformed("a PEM section has no END line".to_owned());
         let (label, body) = begun.split_once(DASHES).ok_or_else(unended)?;
         let (body, after) = body.split_once("-----END ").ok_or_else(unended)?;
         rest = after;
@@ -64,8 +65,7 @@ pub(crate) fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a
             continue;
         }
         if body.contains("ENCRYPTED") {
-            let reason =
-                "its key is encrypted in openssl's old form; `openssl pkcs8 -topk8` converts it";
+            let reason = "its key uses OpenSSL's legacy PEM encryption; convert it with `openssl pkcs8 -topk8`";
             return Err(Fault::Malformed(reason.to_owned()));
         }
         let digits = Zeroizing::new(String::from_iter(body.split_ascii_whitespace()));
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn damage_is_told() {
         for (text, said) in [
-            ("-----BEGIN CERTIFICATE-----\nAQID", "a PEM section has no end"),
+            ("-----BEGIN CERTIFICATE-----\nAQID", "a PEM section has no END line"),
             (
                 "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----",
                 "the CERTIFICATE is not valid base64",

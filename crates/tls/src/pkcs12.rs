@@ -1,7 +1,7 @@
 //! PKCS #12 (RFC 7292), the format of keytool since Java 9 and of `openssl pkcs12`, in DER or BER.
 //!
-//! OpenSSL's own reader returns one key, takes one password and hides which certificates Java trusts, so the entries
-//! are collected here.
+//! OpenSSL's own parser returns only one key, accepts only one password and does not expose which certificates Java
+//! trusts, so this module collects the entries itself.
 
 use std::collections::BTreeMap;
 
@@ -31,16 +31,16 @@ const CERTIFICATE_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 3];
 const X509_CERTIFICATE: &[u64] = &[1, 2, 840, 113_549, 1, 9, 22, 1];
 const FRIENDLY_NAME: &[u64] = &[1, 2, 840, 113_549, 1, 9, 20];
 const LOCAL_KEY_ID: &[u64] = &[1, 2, 840, 113_549, 1, 9, 21];
-/// Java's attribute of certificates that are trusted, and are not only part of a key's chain.
+/// The attribute with which Java marks a certificate as trusted, rather than merely part of a key's chain.
 const TRUSTED_KEY_USAGE: &[u64] = &[2, 16, 840, 1, 113_894, 746_875, 1, 1];
 const ANY_EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37, 0];
 const SHA1: &[u64] = &[1, 3, 14, 3, 2, 26];
 
-/// Iterations of the MAC's key derivation, as in Java.
+/// The iteration count of the MAC key derivation, as in Java.
 const MAC_ITERATIONS: i32 = 10_000;
 
-/// A store that trusts one certificate. It is not encrypted, since a certificate is no secret. Its MAC uses SHA-1, which
-/// every version of Java supports.
+/// Builds a trust store with one certificate. It is not encrypted, since a certificate is public. Its MAC uses SHA-1,
+/// which every Java version supports.
 pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt: &[u8]) -> Vec<u8> {
     fn typed(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
         writer.write_sequence(|fields| {
@@ -101,7 +101,9 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         })
     })?;
     if content.oid() != DATA {
-        return Err(Fault::malformed("it is signed with a key instead of a password"));
+        return Err(Fault::malformed(
+            "it uses public-key integrity protection instead of a password",
+        ));
     }
     let safe = content.octets()?;
     if let (Some(mac), Some(password)) = (mac, passwords.store) {
@@ -112,7 +114,11 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         let contents = match part.oid() {
             DATA => part.octets()?,
             ENCRYPTED_DATA => decrypt(&part.value, passwords.store)?,
-            _ => return Err(Fault::malformed("a part of it is encrypted with a key")),
+            _ => {
+                return Err(Fault::malformed(
+                    "part of it is encrypted with a public key instead of a password",
+                ));
+            }
         };
         for bag in ber::parse(&contents, |bags| bags.collect_sequence_of(Typed::read))? {
             bags.add(bag, passwords)?;
@@ -121,7 +127,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
     Ok(bags.into_entries())
 }
 
-/// A value whose type an object identifier gives: a ContentInfo, SafeBag or CertBag.
+/// A value tagged with an object identifier for its type: a ContentInfo, SafeBag or CertBag.
 struct Typed {
     oid: ObjectIdentifier,
     value: Zeroizing<Vec<u8>>,
@@ -221,7 +227,7 @@ where
     let len = <D as Digest>::output_size();
     let key =
         Zeroizing::new(kdf::derive_key::<D>(password, salt, Pkcs12KeyType::Mac, iterations, len));
-    let mac = SimpleHmac::<D>::new_from_slice(&key).expect("HMAC takes keys of any length");
+    let mac = SimpleHmac::<D>::new_from_slice(&key).expect("HMAC accepts keys of any length");
     mac.chain_update(data).finalize().into_bytes().to_vec()
 }
 
@@ -269,7 +275,7 @@ impl Bags {
                     self.certificates.push((bag.attributes, certificate));
                 }
             }
-            // CRLs and secrets, which Kafka does not use either.
+            // Ignore CRLs and secrets, which Kafka does not use either.
             _ => {}
         }
         Ok(())
@@ -277,7 +283,7 @@ impl Bags {
 
     fn into_entries(self) -> Vec<Entry> {
         let Self { keys, certificates } = self;
-        // Reversed, so that the first of a name or id wins, as in Java.
+        // Reversed, so that the first certificate with a given name or id wins, as in Java.
         let all = certificates.iter().rev();
         let by_subject = all.clone().map(|(_, it)| (encoded(it.subject_name()), it)).collect();
         let by_key: BTreeMap<_, _> = all.map(|(of, it)| (of.key_id.as_slice(), it)).collect();
@@ -288,7 +294,8 @@ impl Bags {
             let chain = own.map(|own| chain_from(own, &by_subject)).unwrap_or_default();
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
-        // openssl marks no certificate as trusted. A store of nothing but certificates can only be meant so.
+        // openssl does not mark certificates as trusted, but a store with only certificates can only be meant as a
+        // trust store.
         let unmarked = entries.is_empty() && !certificates.iter().any(|(of, _)| of.is_trusted);
         let trusted = certificates.into_iter().filter(|(of, _)| of.is_trusted || unmarked);
         entries.extend(trusted.map(|(of, it)| Entry {
@@ -304,7 +311,7 @@ fn encoded(name: &X509NameRef) -> Option<Vec<u8>> {
     name.to_der().ok()
 }
 
-/// A certificate followed by its issuers, up to a self-issued one, as Java orders them.
+/// Builds the chain from a certificate up to a self-issued issuer, in Java's order.
 fn chain_from(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
     let (mut chain, mut last) = (vec![first.clone()], first);
     while chain.len() < CHAIN_MAX && encoded(last.issuer_name()) != encoded(last.subject_name()) {

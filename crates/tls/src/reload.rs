@@ -1,6 +1,6 @@
-//! A configuration that changes while it is in use, because certificates are renewed.
+//! A TLS configuration that can be replaced while it is in use, so that certificates can be renewed.
 //!
-//! Nothing here watches files: the caller says when to look again.
+//! This module watches no files: the caller decides when to reload.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ pub type ServerTls = Reloadable<ServerConfig>;
 /// The current configuration of outbound connections.
 pub type ClientTls = Reloadable<ClientConfig>;
 
-/// A configuration that is read by each new connection, and swapped whole. Connections that exist keep theirs.
+/// A configuration that each new connection reads and that is swapped atomically. Existing connections keep the one
+/// they started with.
 pub struct Reloadable<C> {
     configs: ArcSwap<Configs<C>>,
     loaded: Mutex<(TlsSettings, Stores)>,
@@ -35,7 +36,7 @@ pub struct Reloadable<C> {
 struct Configs<C> {
     /// Works with every peer.
     any: Arc<C>,
-    /// A listener's for clients that have [`Curves::Fast`].
+    /// For listeners: the configuration for clients that support [`Curves::Fast`].
     fast: Option<Arc<C>>,
 }
 
@@ -45,7 +46,7 @@ impl Reloadable<ServerConfig> {
     /// Reads the stores of a listener.
     ///
     /// # Errors
-    /// As [`TlsSettings::server_config`].
+    /// See [`TlsSettings::server_config`].
     pub fn server(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
             let with = |curves| config::server(settings, stores, curves);
@@ -53,8 +54,8 @@ impl Reloadable<ServerConfig> {
         })
     }
 
-    /// The configuration with the cheapest handshake for a client that has sent these first bytes. If they are no whole
-    /// ClientHello it is [`Self::config`].
+    /// The configuration with the cheapest handshake for a client that has sent these first bytes. Falls back to
+    /// [`Self::config`] if they are not a complete ClientHello.
     pub fn config_for(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let configs = self.configs.load();
         let fast = configs.fast.as_ref().filter(|_| Curves::for_hello(hello) == Curves::Fast);
@@ -66,7 +67,7 @@ impl Reloadable<ClientConfig> {
     /// Reads the stores for outbound connections.
     ///
     /// # Errors
-    /// As [`TlsSettings::client_config`].
+    /// See [`TlsSettings::client_config`].
     pub fn client(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
             Ok(Configs { any: config::client(settings, stores)?, fast: None })
@@ -86,7 +87,8 @@ impl<C> Reloadable<C> {
         Arc::clone(&self.configs.load().any)
     }
 
-    /// What the own certificate says; `None` without one. Of several, it is the one that expires first.
+    /// The details of the key store's certificate, or `None` if there is none. If there are several, returns the one
+    /// that expires first.
     pub fn certificate(&self) -> Option<CertificateFacts> {
         let loaded = self.loaded.lock();
         let keys = &loaded.1.identity.as_ref()?.keys;
@@ -94,7 +96,8 @@ impl<C> Reloadable<C> {
         all.min_by_key(|facts| facts.expires)
     }
 
-    /// Whether clients that check names accept the own certificate from this host. Of several, each must be for it.
+    /// Whether the key store's certificate passes host name verification for this host. If there are several, all must
+    /// pass.
     pub fn is_for_host(&self, host: &str) -> bool {
         let loaded = self.loaded.lock();
         let Some(identity) = &loaded.1.identity else { return false };
@@ -104,10 +107,10 @@ impl<C> Reloadable<C> {
         owned.all(|own| trust::parse(own).and_then(|own| trust::check_host(&own, &host)).is_ok())
     }
 
-    /// Checks that no own certificate has expired.
+    /// Checks that none of the key store's certificates has expired.
     ///
     /// # Errors
-    /// One has.
+    /// Fails if one has expired.
     pub fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
         self.loaded.lock().1.identity.as_ref().map_or(Ok(()), |identity| identity.check_expiry(now))
     }
@@ -117,10 +120,10 @@ impl<C> Reloadable<C> {
         self.loaded.lock().1.crls.clone().unwrap_or_default()
     }
 
-    /// Reads the same files again. Returns whether anything has changed.
+    /// Rereads the same files. Returns whether anything has changed.
     ///
     /// # Errors
-    /// As [`Self::replace`]. A new CRL file is applied even if a store cannot be.
+    /// See [`Self::replace`]. A new CRL file is applied even if a store is rejected.
     pub fn reload(&self, now: WallTime) -> Result<bool, TlsError> {
         let settings = self.loaded.lock().0.clone();
         self.replace(settings, now).or_else(|error| self.reload_crls(now).and(Err(error)))
@@ -137,11 +140,11 @@ impl<C> Reloadable<C> {
         Ok(())
     }
 
-    /// Takes other settings. Returns whether anything has changed.
+    /// Applies new settings. Returns whether anything has changed.
     ///
     /// # Errors
-    /// A store cannot be used, its certificate has expired, or it differs in a way that Kafka does not allow. The old
-    /// configuration stays then.
+    /// Fails if a store is unusable, its certificate has expired, or it differs in a way that Kafka does not allow. The
+    /// old configuration then remains in use.
     pub fn replace(&self, settings: TlsSettings, now: WallTime) -> Result<bool, TlsError> {
         let stores = Stores::load(&settings)?;
         let mut loaded = self.loaded.lock();
@@ -158,11 +161,11 @@ impl<C> Reloadable<C> {
         self.loaded.lock().0 == *settings
     }
 
-    /// Takes other settings as a start would, without the rules of [`Self::replace`]. This is for settings that were validated
-    /// against stores other than those in use, such as before a restart.
+    /// Applies new settings as at startup, without the checks of [`Self::replace`]. Use this for settings that were
+    /// validated against stores other than those in use, for example before a restart.
     ///
     /// # Errors
-    /// A store cannot be used. The old configuration stays then.
+    /// Fails if a store is unusable. The old configuration then remains in use.
     pub fn reset(&self, settings: TlsSettings) -> Result<(), TlsError> {
         let stores = Stores::load(&settings)?;
         let mut loaded = self.loaded.lock();
@@ -171,10 +174,10 @@ impl<C> Reloadable<C> {
         Ok(())
     }
 
-    /// What [`Self::replace`] would return; nothing is changed.
+    /// A dry run of [`Self::replace`]: returns the same result without changing anything.
     ///
     /// # Errors
-    /// As [`Self::replace`].
+    /// See [`Self::replace`].
     pub fn check_replacement(
         &self,
         settings: &TlsSettings,
@@ -184,7 +187,7 @@ impl<C> Reloadable<C> {
         Ok(self.prepare(&self.loaded.lock(), settings, &stores, now)?.is_some())
     }
 
-    /// The new configurations; `None` if nothing has changed.
+    /// Builds the new configurations; returns `None` if nothing has changed.
     fn prepare(
         &self,
         loaded: &(TlsSettings, Stores),
@@ -218,7 +221,7 @@ impl<C> fmt::Debug for Reloadable<C> {
     }
 }
 
-/// Fails for a new file with which every peer would be rejected.
+/// Rejects a new CRL file whose lists have all expired, since it would lock out every peer.
 fn check_new_crls(
     settings: &TlsSettings,
     old: &Stores,
@@ -235,18 +238,18 @@ fn check_new_crls(
     Err(TlsError::NotAllowed { place, reason: "all its CRLs have expired".to_owned() })
 }
 
-/// Kafka's rules for stores of a listener that runs.
+/// Applies Kafka's rules for replacing the stores of a running listener.
 fn compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Result<(), TlsError> {
     let setting = |text: &str| Err(TlsError::Setting(text.to_owned()));
     if old.trusted.is_none() && new.trusted.is_some() {
-        return setting("a trust store cannot be added to a listener that runs without one");
+        return setting("a trust store cannot be added to a running listener that has none");
     }
     match (&old.identity, &new.identity) {
         (None, None) => Ok(()),
         (None, Some(_)) => {
-            setting("a key store cannot be added to a listener that runs without one")
+            setting("a key store cannot be added to a running listener that has none")
         }
-        (Some(_), None) => setting("the key store cannot be taken from a listener that runs"),
+        (Some(_), None) => setting("the key store cannot be removed from a running listener"),
         (Some(old), Some(new)) => same_owner(settings, old, new),
     }
 }
@@ -258,7 +261,7 @@ fn same_owner(settings: &TlsSettings, old: &Identity, new: &Identity) -> Result<
     let refuse = |reason| Err(TlsError::NotAllowed { place: new.place.clone(), reason });
     let (had, has) = (old.entries.len(), new.entries.len());
     if had != has {
-        return refuse(format!("it has {has} entries, and the store in use has {had}"));
+        return refuse(format!("it has {has} entries, but the store in use has {had}"));
     }
     let firsts = |identity: &'_ Identity| -> Vec<_> {
         identity.entries.iter().filter_map(|(_, chain)| chain.first().cloned()).collect()
@@ -267,12 +270,12 @@ fn same_owner(settings: &TlsSettings, old: &Identity, new: &Identity) -> Result<
         let (was, is) = (subject(before), subject(after));
         if !settings.allow_dn_changes && !was.eq_ignore_ascii_case(&is) {
             return refuse(format!(
-                "it is for {is} instead of {was}, and ssl.allow.dn.changes is false"
+                "its distinguished name is {is} instead of {was}, and ssl.allow.dn.changes is false"
             ));
         }
         let names = alternative_names(after).zip(alternative_names(before));
         if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
-            let reason = "it lacks alternative names of the certificate in use, and ssl.allow.san.changes is false";
+            let reason = "it lacks subject alternative names that the certificate in use has, and ssl.allow.san.changes is false";
             return refuse(reason.to_owned());
         }
     }

@@ -1,5 +1,5 @@
-//! Checks certificates against CRLs from a file and from their distribution points. It fails closed: a certificate that no
-//! current CRL covers is rejected.
+//! Checks certificates against CRLs from a file and from their distribution points. The check fails closed: a
+//! certificate that no current CRL covers is rejected.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use rustls::pki_types::UnixTime;
 use crate::crl::{Crl, distribution_points};
 use crate::trust::rejected;
 
-/// Gets the CRLs at the URL of a distribution point. It is called during handshakes, so it should cache them, and only with
-/// URLs from certificates that are otherwise trusted. `ottla_net::CRL_FETCHER` is one.
+/// Fetches the CRLs at a distribution point URL. It is called during handshakes, so it should cache them. It receives
+/// only URLs from certificates that are otherwise trusted. `ottla_net::CRL_FETCHER` is an implementation.
 #[derive(Clone, Copy, Debug)]
 pub struct CrlFetcher(fn(&str) -> Result<Arc<[Crl]>, String>);
 
 impl CrlFetcher {
-    /// The function's error is the reason, for the log.
+    /// Wraps a fetch function, whose error string is logged as the reason.
     pub const fn new(fetch: fn(&str) -> Result<Arc<[Crl]>, String>) -> Self {
         Self(fetch)
     }
@@ -31,7 +31,7 @@ impl PartialEq for CrlFetcher {
 
 impl Eq for CrlFetcher {}
 
-/// The sources of CRLs. Without any, revocation is not checked, as by default in Java.
+/// The sources of CRLs. Without any, revocation is not checked, which is also Java's default.
 #[derive(Debug, Default)]
 pub(crate) struct Revocation {
     pub(crate) file: Option<Arc<[Crl]>>,
@@ -43,19 +43,19 @@ impl Revocation {
         self.file.is_some() || self.fetcher.is_some()
     }
 
-    /// Checks each certificate of a validated path but the anchor, which is last.
+    /// Checks each certificate of a validated path except the anchor, which is last.
     pub(crate) fn check_path(&self, path: &[X509], now: UnixTime) -> Result<(), CertificateError> {
         if !self.is_on() {
             return Ok(());
         }
         let millis = i64::try_from(now.as_secs()).unwrap_or(i64::MAX).saturating_mul(1000);
-        // From the top, so that no URL is fetched that a revoked CA has chosen.
+        // Start at the root, so that no URL chosen by a revoked CA is fetched.
         let mut links = path.iter().zip(path.iter().skip(1)).rev();
         links.try_for_each(|(own, issuer)| self.check(own, issuer, WallTime::from_millis(millis)))
     }
 
-    /// Checks a certificate that is itself in the trust store. It needs no CRL, but one that lists it counts; if its issuer is
-    /// not known, even one whose signature cannot be verified.
+    /// Checks a certificate that is itself in the trust store. It needs no CRL, but is rejected if a CRL lists it. If
+    /// its issuer is unknown, that CRL's signature is not verified.
     pub(crate) fn check_trusted(
         &self,
         own: &X509,
@@ -73,7 +73,7 @@ impl Revocation {
     fn check(&self, own: &X509, issuer: &X509, now: WallTime) -> Result<(), CertificateError> {
         let mut reason = match self.file.is_none() && distribution_points(own).is_empty() {
             true => "it names no CRL distribution point",
-            false => "there is no CRL of its issuer",
+            false => "there is no CRL from its issuer",
         }
         .to_owned();
         let mut is_covered = false;
@@ -95,7 +95,8 @@ impl Revocation {
                 }
             }
             is_covered |= source_covers;
-            // The file may be older than the distribution points, which are alternatives to each other.
+            // The file may be older than the distribution points, so it never ends the search. One distribution point
+            // suffices.
             if source_covers && (index > 0 || self.file.is_none()) {
                 break;
             }
@@ -106,7 +107,7 @@ impl Revocation {
         Err(rejected(own, &format!("its revocation status is unknown: {reason}")))
     }
 
-    /// The file, then each distribution point, which is fetched when the iterator reaches it.
+    /// Yields the CRL file, then each distribution point, which is fetched lazily.
     fn sources(&self, own: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
         let fetched = self
             .fetcher

@@ -1,5 +1,5 @@
-//! Handshake signatures, made and verified by OpenSSL. rustls's provider lacks P-521, Ed448 and RSA-PSS keys, and its
-//! parser rejects certificates that Java accepts.
+//! Handshake signatures, created and verified by OpenSSL. rustls's provider lacks P-521, Ed448 and RSA-PSS keys, and
+//! its parser rejects certificates that Java accepts.
 
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
@@ -9,10 +9,10 @@ use openssl::rsa::Padding;
 use openssl::sign::{RsaPssSaltlen, Signer, Verifier};
 use rustls::{ProtocolVersion, SignatureAlgorithm, SignatureScheme};
 
-/// The weakest RSA key that is accepted, in bits.
+/// The minimum RSA key size, in bits.
 const RSA_BITS_MIN: u32 = 2048;
 
-/// What the keys that are accepted are called in errors.
+/// The supported key types, as listed in error messages.
 pub(crate) const SUPPORTED_KEYS: &str =
     "RSA with at least 2048 bits, EC on P-256, P-384 or P-521, Ed25519 and Ed448";
 
@@ -27,7 +27,7 @@ enum KeyType {
 }
 
 impl KeyType {
-    /// `None` if the key is too weak or TLS has no scheme for it.
+    /// Returns `None` if the key is too weak or TLS has no scheme for it.
     fn of<T: HasPublic>(key: &PKeyRef<T>) -> Option<Self> {
         let kind = match key.id() {
             Id::RSA | Id::RSA_PSS if key.bits() < RSA_BITS_MIN => return None,
@@ -56,7 +56,7 @@ const fn scheme(code: u16, key: KeyType, digest: Option<Nid>, is_pss: bool) -> S
     Scheme { code, key, digest, is_pss }
 }
 
-/// In order of preference. There is none with SHA-1.
+/// The supported schemes in order of preference. None uses SHA-1.
 const SCHEMES: [Scheme; 14] = [
     scheme(0x0403, KeyType::Ec(Nid::X9_62_PRIME256V1), Some(Nid::SHA256), false),
     scheme(0x0503, KeyType::Ec(Nid::SECP384R1), Some(Nid::SHA384), false),
@@ -102,7 +102,7 @@ impl Scheme {
     fn allows(self, key: KeyType, version: ProtocolVersion) -> bool {
         let is_tls12 = version == ProtocolVersion::TLSv1_2;
         match (self.key, key) {
-            // In TLS 1.2 the code names only the digest, not the curve.
+            // In TLS 1.2 the code specifies only the digest, not the curve.
             (KeyType::Ec(_), KeyType::Ec(_)) if is_tls12 => true,
             (KeyType::Rsa, KeyType::Rsa) => self.is_pss || is_tls12,
             (wanted, key) => wanted == key,
@@ -142,7 +142,7 @@ pub(crate) struct PrivateKey {
 }
 
 impl PrivateKey {
-    /// `None` if it is none of [`SUPPORTED_KEYS`].
+    /// Returns `None` if the key is not one of [`SUPPORTED_KEYS`].
     pub(crate) fn new(key: PKey<Private>) -> Option<Self> {
         KeyType::of(&key).map(|kind| Self { key, kind })
     }

@@ -7,7 +7,7 @@ use ottla_types::Secret;
 use crate::error::TlsError;
 use crate::revocation::CrlFetcher;
 
-/// What Kafka's `ssl.*` settings say. The defaults are Kafka's.
+/// Kafka's `ssl.*` settings, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsSettings {
@@ -17,38 +17,39 @@ pub struct TlsSettings {
     pub key_store_type: StoreType,
     /// `ssl.keystore.password`.
     pub key_store_password: Option<Secret>,
-    /// `ssl.key.password`; without it, the store's password opens the key too.
+    /// `ssl.key.password`; defaults to the key store password.
     pub key_password: Option<Secret>,
-    /// `ssl.keystore.key`: the private key itself, in PEM.
+    /// `ssl.keystore.key`: the inline private key, in PEM.
     pub key: Option<Secret>,
     /// `ssl.keystore.certificate.chain`: the chain for that key, in PEM.
     pub certificate_chain: Option<Secret>,
-    /// `ssl.truststore.location`: the file with the certificates that are trusted. Without any trust store, those of the
-    /// system are.
+    /// `ssl.truststore.location`: the file with the trusted certificates. Without a trust store, the system's
+    /// certificates are trusted.
     pub trust_store: Option<PathBuf>,
     /// `ssl.truststore.type`.
     pub trust_store_type: StoreType,
     /// `ssl.truststore.password`.
     pub trust_store_password: Option<Secret>,
-    /// `ssl.truststore.certificates`: the certificates themselves, in PEM.
+    /// `ssl.truststore.certificates`: the inline trusted certificates, in PEM.
     pub trust_certificates: Option<Secret>,
     /// `ssl.enabled.protocols`.
     pub protocols: Vec<String>,
-    /// `ssl.cipher.suites`, by Java's names; empty for all that are safe.
+    /// `ssl.cipher.suites`, by their Java names; empty enables all secure suites.
     pub cipher_suites: Vec<String>,
-    /// `ssl.client.auth`; for servers alone.
+    /// `ssl.client.auth`; applies only to servers.
     pub client_auth: ClientAuth,
-    /// Whether `ssl.endpoint.identification.algorithm` is `https`: a client checks that the certificate is for the host
-    /// that it connects to.
+    /// Whether `ssl.endpoint.identification.algorithm` is `https`, in which case a client verifies that the certificate
+    /// matches the host it connects to.
     pub verify_host: bool,
-    /// `ssl.allow.dn.changes`: whether a new key store may be for another distinguished name while a listener runs.
+    /// `ssl.allow.dn.changes`: whether a running listener accepts a new key store with a different distinguished name.
     pub allow_dn_changes: bool,
-    /// `ssl.allow.san.changes`: the same for alternative names that are no longer in the certificate.
+    /// `ssl.allow.san.changes`: whether a running listener accepts a new certificate that drops subject alternative
+    /// names.
     pub allow_san_changes: bool,
     /// `ottla.ssl.crl.location`: a file with certificate revocation lists, in PEM or DER. With this or [`Self::crl_fetcher`], a
     /// peer's certificate and its intermediate CAs each need a current CRL that does not list them.
     pub crl_file: Option<PathBuf>,
-    /// Gets the CRLs that certificates name as their distribution points.
+    /// Fetches CRLs from the distribution points that certificates name.
     pub crl_fetcher: Option<CrlFetcher>,
 }
 
@@ -77,7 +78,7 @@ impl Default for TlsSettings {
     }
 }
 
-/// Format of a store. Java reads JKS and PKCS12 with either name, and so does this crate.
+/// The format of a store. Like Java, this crate reads both JKS and PKCS12 under either type name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreType {
@@ -86,7 +87,7 @@ pub enum StoreType {
     Jks,
     /// The format of keytool since Java 9.
     Pkcs12,
-    /// Text, as most other programs have it.
+    /// The text format that most other programs use.
     Pem,
 }
 
@@ -99,21 +100,21 @@ impl std::str::FromStr for StoreType {
             "PKCS12" => Ok(Self::Pkcs12),
             "PEM" => Ok(Self::Pem),
             _ => Err(TlsError::Setting(format!(
-                "store type {name} is not supported: take JKS, PKCS12 or PEM"
+                "store type {name} is not supported; use JKS, PKCS12 or PEM"
             ))),
         }
     }
 }
 
-/// Whether clients show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked for one.
+    /// No client certificate is requested.
     #[default]
     None,
-    /// They may come without one; one that is shown must be trusted.
+    /// A client certificate is optional, but must be trusted if it is presented.
     Requested,
-    /// Without a trusted one they are refused.
+    /// Clients without a trusted certificate are rejected.
     Required,
 }
 
@@ -126,7 +127,7 @@ impl std::str::FromStr for ClientAuth {
             "requested" => Ok(Self::Requested),
             "required" => Ok(Self::Required),
             _ => Err(TlsError::Setting(format!(
-                "ssl.client.auth is none, requested or required, not {name}"
+                "ssl.client.auth must be none, requested or required, not {name}"
             ))),
         }
     }
@@ -137,7 +138,7 @@ impl TlsSettings {
         self.crl_file.is_some() || self.crl_fetcher.is_some()
     }
 
-    /// Refuses what Kafka refuses: settings that only make sense with others, or never together.
+    /// Rejects the same combinations as Kafka: settings that lack a required companion, or are mutually exclusive.
     pub(crate) fn check_stores(&self) -> Result<(), TlsError> {
         let pem = |kind| kind == StoreType::Pem;
         let (has_file, has_password) =
@@ -149,10 +150,10 @@ impl TlsSettings {
                 "ssl.keystore.key needs ssl.keystore.type=PEM"
             }
             (Some(_), _) if has_file => {
-                "ssl.keystore.key and ssl.keystore.location exclude each other"
+                "ssl.keystore.key and ssl.keystore.location are mutually exclusive"
             }
             _ if pem(self.key_store_type) && has_password => {
-                "ssl.keystore.password is not for PEM; ssl.key.password opens its key"
+                "ssl.keystore.password is not supported with PEM; use ssl.key.password for an encrypted key"
             }
             (None, _) if !has_file && has_password => {
                 "ssl.keystore.password needs ssl.keystore.location"
@@ -171,10 +172,10 @@ impl TlsSettings {
         match &self.trust_certificates {
             Some(_) if !pem => "ssl.truststore.certificates needs ssl.truststore.type=PEM",
             Some(_) if has_file => {
-                "ssl.truststore.certificates and ssl.truststore.location exclude each other"
+                "ssl.truststore.certificates and ssl.truststore.location are mutually exclusive"
             }
             _ if self.trust_store_password.is_none() => "",
-            _ if pem => "ssl.truststore.password is not for PEM",
+            _ if pem => "ssl.truststore.password is not supported with PEM",
             None if !has_file => "ssl.truststore.password needs ssl.truststore.location",
             _ => "",
         }

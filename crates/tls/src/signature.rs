@@ -1,4 +1,4 @@
-//! Signatures of JWTs (RFC 7518), with a private key in any form of PEM that a key store may have.
+//! JWT signatures (RFC 7518), with a private key in any PEM format that a key store may use.
 
 use openssl::ecdsa::EcdsaSig;
 use openssl::error::ErrorStack;
@@ -10,7 +10,7 @@ use crate::error::{Fault, TlsError};
 use crate::pem;
 use crate::scheme::PrivateKey;
 
-/// The algorithms with which Kafka's clients sign.
+/// The signing algorithms that Kafka clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JwtAlgorithm {
@@ -21,12 +21,12 @@ pub enum JwtAlgorithm {
 }
 
 impl JwtAlgorithm {
-    /// By its name, in any case of letters.
+    /// Looks up an algorithm by name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Rs256, Self::Es256].into_iter().find(|one| one.name().eq_ignore_ascii_case(name))
     }
 
-    /// Its name in the header of a JWT.
+    /// The algorithm's name in a JWT header.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -34,10 +34,10 @@ impl JwtAlgorithm {
         }
     }
 
-    /// Signs `message` with the key in a text of PEM; errors call that text `place`.
+    /// Signs `message` with a PEM private key. `place` names the key in errors.
     ///
     /// # Errors
-    /// There is no key, the password does not open it, or it is for another algorithm.
+    /// Fails if there is no key, the password is wrong, or the key does not match the algorithm.
     pub fn sign(
         self,
         message: &[u8],
@@ -49,11 +49,12 @@ impl JwtAlgorithm {
         let key = key.map_err(|fault| fault.at(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
         let (scheme, wanted) = match self {
-            Self::Rs256 => (SignatureScheme::RSA_PKCS1_SHA256, "RSA with at least 2048 bits"),
-            Self::Es256 => (SignatureScheme::ECDSA_NISTP256_SHA256, "EC on P-256"),
+            Self::Rs256 => {
+                (SignatureScheme::RSA_PKCS1_SHA256, "an RSA key with at least 2048 bits")
+            }
+            Self::Es256 => (SignatureScheme::ECDSA_NISTP256_SHA256, "an EC key on P-256"),
         };
-        let unfit =
-            || Fault::Malformed(format!("{} needs a key of {wanted}", self.name())).at(place);
+        let unfit = || Fault::Malformed(format!("{} requires {wanted}", self.name())).at(place);
         let signer = PrivateKey::new(key).and_then(|key| key.choose_scheme(&[scheme]));
         let signature = signer.and_then(|signer| signer.sign(message).ok()).ok_or_else(unfit)?;
         match self {
@@ -63,7 +64,7 @@ impl JwtAlgorithm {
     }
 }
 
-/// TLS writes the two numbers of ECDSA in DER, a JWT as 32 bytes each.
+/// Converts an ECDSA signature from DER, as TLS uses it, to the two 32-byte integers that a JWT uses.
 fn fixed_width(signature: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     let signature = EcdsaSig::from_der(signature)?;
     Ok([signature.r().to_vec_padded(32)?, signature.s().to_vec_padded(32)?].concat())
@@ -86,6 +87,6 @@ mod tests {
         let key = include_str!("../tests/stores/self-signed.pem").into();
         assert_eq!(JwtAlgorithm::Es256.sign(b"m", &key, None, "k").unwrap().len(), 64);
         let error = JwtAlgorithm::Rs256.sign(b"m", &key, None, "k").unwrap_err().to_string();
-        assert_eq!(error, "k cannot be used: RS256 needs a key of RSA with at least 2048 bits");
+        assert_eq!(error, "k cannot be used: RS256 requires an RSA key with at least 2048 bits");
     }
 }

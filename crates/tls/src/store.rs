@@ -1,4 +1,4 @@
-//! Key stores and trust stores of any format, read whole.
+//! Loads key stores and trust stores of any format into memory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,16 +23,16 @@ use crate::{default_trust, jks, pem, pkcs12};
 pub(crate) struct Entry {
     pub(crate) alias: String,
     pub(crate) chain: Vec<X509>,
-    /// None for a certificate alone, and in a trust store, whose keys are not opened.
+    /// `None` for a certificate-only entry, and in a trust store, whose keys are not decrypted.
     pub(crate) key: Option<PKey<Private>>,
 }
 
-/// What opens a store, and the keys in it.
+/// The passwords of a store and of the keys in it.
 #[derive(Clone, Copy)]
 pub(crate) struct Passwords<'a> {
     pub(crate) store: Option<&'a str>,
     pub(crate) key: Option<&'a str>,
-    /// False for a trust store: its keys are not needed, and may have another password.
+    /// False for a trust store: its keys are not needed, and may have a different password.
     pub(crate) opens_keys: bool,
 }
 
@@ -42,21 +42,22 @@ impl<'a> Passwords<'a> {
     }
 }
 
-/// The stores of some settings. The private keys are not kept here.
+/// The stores loaded for a [`TlsSettings`]. The raw private keys are not kept here.
 #[derive(Clone)]
 pub(crate) struct Stores {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Option<Vec<X509>>,
-    /// The content of the process's default trust store, if it applies and can be read. A reload compares it.
+    /// The contents of the process's default trust store, if it applies and is readable. A reload compares them to
+    /// detect changes.
     pub(crate) default_trusted: Option<Vec<X509>>,
     pub(crate) crls: Option<Arc<[Crl]>>,
 }
 
-/// What a node shows to its peers.
+/// The keys and certificates that a node presents to its peers.
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) place: String,
-    /// Aliases and chains of all entries.
+    /// The alias and chain of every entry.
     pub(crate) entries: Vec<(String, Vec<X509>)>,
     pub(crate) keys: Vec<Arc<CertifiedKey>>,
 }
@@ -71,7 +72,8 @@ impl Stores {
     }
 }
 
-/// The CRL files in use, by their SHA-256. Listeners and reloads share them: a million entries take seconds to parse.
+/// The parsed CRL files in use, keyed by SHA-256. Listeners and reloads share them, because a million entries take
+/// seconds to parse.
 static PARSED_CRL_FILES: Mutex<BTreeMap<[u8; 32], Weak<[Crl]>>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
@@ -135,7 +137,7 @@ pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsEr
             } else {
                 let store = settings.trust_store_password.as_ref().map(Secret::expose);
                 let entries = binary(&bytes, Passwords { store, key: None, opens_keys: false });
-                // As in Java, the certificate of a key is trusted, and what vouches for it is not.
+                // As in Java, a key entry's own certificate is trusted, but its issuers are not.
                 entries
                     .map(|all| all.into_iter().filter_map(|e| e.chain.into_iter().next()).collect())
             };
@@ -151,11 +153,11 @@ pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsEr
     Ok(Some(found))
 }
 
-/// A PKCS12 store that trusts a certificate in PEM, for programs that read no PEM, such as Kafka's clients before 2.7. The
-/// salt is random.
+/// Builds a PKCS12 trust store from a PEM certificate, for programs that cannot read PEM, such as Kafka clients before
+/// 2.7. `salt` must be random.
 ///
 /// # Errors
-/// The text has no certificate.
+/// Fails if the PEM text contains no certificate.
 pub fn trust_store(certificate: &str, password: &Secret, salt: &[u8]) -> Result<Vec<u8>, TlsError> {
     let place = "the certificate";
     let found = pem::certificates(certificate).map_err(|fault| fault.at(place))?;
@@ -170,11 +172,12 @@ fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
         .map_err(|source| TlsError::Unreadable { place: place.to_owned(), source })
 }
 
-/// JKS or PKCS12, whichever it is: Java does not insist on the configured type either.
+/// Parses a JKS or PKCS12 store, detecting the format from the content. Java does not enforce the configured type
+/// either.
 fn binary(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
     match bytes {
         [0xce, 0xce, 0xce, 0xce, ..] => Err(Fault::Malformed(
-            "it is a JCEKS store; `keytool -importkeystore -deststoretype PKCS12` converts it"
+            "it is a JCEKS store; convert it with `keytool -importkeystore -deststoretype PKCS12`"
                 .to_owned(),
         )),
         _ if bytes.starts_with(&jks::MAGIC) => jks::parse(bytes, passwords),
@@ -197,12 +200,12 @@ pub(crate) fn parse_certificate(der: &[u8]) -> Result<X509, Fault> {
     X509::from_der(der).map_err(|_| Fault::malformed("one of its certificates is corrupt"))
 }
 
-/// Reads PKCS #8, PKCS #1 or SEC 1.
+/// Parses a PKCS #8, PKCS #1 or SEC 1 private key.
 pub(crate) fn parse_key(der: &[u8]) -> Result<PKey<Private>, Fault> {
     PKey::private_key_from_der(der).map_err(|_| Fault::malformed("its private key is corrupt"))
 }
 
-/// Joins a key with its chain, if they belong together.
+/// Combines a key with its chain, after checking that they match.
 fn certified(
     chain: &[X509],
     key: &PKey<Private>,
@@ -215,7 +218,7 @@ fn certified(
     }
     let unsupported = || {
         Fault::Malformed(format!(
-            "its private key of {} bits is not supported; these are: {SUPPORTED_KEYS}",
+            "its {}-bit private key is not supported; supported keys are {SUPPORTED_KEYS}",
             key.bits()
         ))
     };

@@ -27,7 +27,7 @@ use crate::scheme::{self, SUPPORTED_KEYS};
 /// The longest chain that a peer may send, as in Java.
 pub(crate) const CHAIN_MAX: usize = 10;
 
-/// OpenSSL's security level 2 demands 112 bits: no RSA below 2048 bits and no signature with SHA-1.
+/// OpenSSL's security level 2 requires 112 bits of security: no RSA keys below 2048 bits and no SHA-1 signatures.
 const SECURITY_LEVEL: c_int = 2;
 
 /// Results of `X509_verify_cert`, from `x509_vfy.h`.
@@ -36,7 +36,7 @@ const EXPIRED: c_int = 10;
 const NO_ISSUER: [c_int; 5] = [2, 18, 19, 20, 21];
 const TOO_WEAK: [c_int; 3] = [66, 67, 68];
 
-/// The first byte of an encoded alternative name that is a DNS name.
+/// The first byte of an encoded subject alternative name of type DNS.
 const DNS_NAME_TAG: u8 = 0x82;
 
 /// The side of the connection that a certificate authenticates.
@@ -49,7 +49,8 @@ pub(crate) enum Role {
 /// A trust store with its revocation checks.
 #[derive(Debug)]
 pub(crate) struct Trust {
-    /// Each with its anchor, which is built at first use: a system's store has 150, and a client needs one.
+    /// Each trusted certificate with its anchor, which is built lazily: a system store has about 150 certificates, and
+    /// a client needs only one.
     trusted: Vec<(X509, OnceLock<Option<X509>>)>,
     revocation: Revocation,
 }
@@ -64,7 +65,7 @@ impl Trust {
         self.trusted.iter().map(|(certificate, _)| certificate)
     }
 
-    /// Verifies everything but the host name. Returns the parsed certificate.
+    /// Verifies everything except the host name. Returns the parsed certificate.
     pub(crate) fn verify(
         &self,
         own: &CertificateDer<'_>,
@@ -79,10 +80,10 @@ impl Trust {
         if !own.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
             return Err(rejected(
                 &own,
-                &format!("its key is not supported; these are: {SUPPORTED_KEYS}"),
+                &format!("its key is not supported; supported keys are {SUPPORTED_KEYS}"),
             ));
         }
-        // As in Java, a trusted certificate needs no issuer and does not expire.
+        // As in Java, a directly trusted certificate needs no issuer and does not expire.
         if self.certificates().any(|trusted| *trusted == own) {
             self.check_not_revoked(&own)?;
             return Ok(own);
@@ -97,7 +98,7 @@ impl Trust {
         Ok(own)
     }
 
-    /// Checks that no CRL lists a certificate of the trust store, or one of its issuers there up to the root.
+    /// Checks that no CRL lists a trust store certificate, or any of its issuers in the store up to the root.
     fn check_not_revoked(&self, trusted: &X509) -> Result<(), CertificateError> {
         if !self.revocation.is_on() {
             return Ok(());
@@ -115,8 +116,9 @@ impl Trust {
         Ok(())
     }
 
-    /// The shortest validated path from `own` to an anchor, and that anchor's certificate in the trust store. Each anchor is
-    /// tried alone, because OpenSSL tries only the first of a name, and during a CA rotation two often have the same.
+    /// Returns the shortest validated path from `leaf` to an anchor, and that anchor's certificate in the trust store.
+    /// Each anchor is tried separately, because OpenSSL tries only the first with a given name, and during a CA
+    /// rotation two anchors often share a name.
     fn build_path(
         &self,
         own: &X509,
@@ -156,9 +158,9 @@ fn is_self_issued(certificate: &X509Ref) -> bool {
     is_same_name(certificate.issuer_name(), certificate.subject_name())
 }
 
-/// Whether the anchor has signed a certificate that has the anchor's own name, as when both were made for `CN=localhost`. OpenSSL
-/// takes that for self-signed and builds no path. So this checks what concerns the link, and OpenSSL checks the certificate
-/// alone. An anchor with name constraints is left to OpenSSL.
+/// Whether the anchor has signed a certificate with the same subject as its own, as when both were issued for
+/// `CN=localhost`. OpenSSL treats such a certificate as self-signed and builds no path, so this function verifies the
+/// link and OpenSSL verifies the certificate on its own. An anchor with name constraints is left to OpenSSL.
 fn is_signed_by_namesake(own: &X509Ref, anchor: &X509Ref) -> bool {
     let algorithm = own.signature_algorithm().object().nid();
     let is_strong = |it: SignatureAlgorithms| {
@@ -174,7 +176,7 @@ fn is_signed_by_namesake(own: &X509Ref, anchor: &X509Ref) -> bool {
             .is_ok_and(|key| scheme::is_supported(&key) && own.verify(&key).unwrap_or(false))
 }
 
-/// The validated path, or OpenSSL's reason with the certificate that it is about.
+/// The validated path, or OpenSSL's error with the offending certificate.
 type Validation = Result<Vec<X509>, (X509VerifyResult, X509)>;
 
 fn validate(
@@ -196,7 +198,7 @@ fn validate(
         if context.verify_cert()? {
             return Ok(Ok(context.chain().into_iter().flatten().map(X509Ref::to_owned).collect()));
         }
-        // Left in the thread's queue, these would be reported with the next failure.
+        // Clear the thread's error queue, or these errors would be reported with the next failure.
         drop(ErrorStack::get());
         Ok(Err((context.error(), context.current_cert().unwrap_or(own).to_owned())))
     })
@@ -216,14 +218,15 @@ fn explain(result: X509VerifyResult, culprit: &X509Ref, time: UnixTime) -> Certi
             not_before: unix_time(culprit.not_before()),
         },
         code if TOO_WEAK.contains(&code) => {
-            let advice = "SHA-1 and RSA below 2048 bits are not accepted, so issue it again";
+            let advice = "SHA-1 and RSA below 2048 bits are not accepted; reissue the certificate";
             rejected(culprit, &format!("{result}; {advice}"))
         }
         _ => rejected(culprit, result.error_string()),
     }
 }
 
-/// Java's `EndEntityChecker`. OpenSSL's purposes differ: they reject `anyExtendedKeyUsage` and apply to CAs too.
+/// Mirrors Java's `EndEntityChecker`. OpenSSL's purpose checks differ: they reject `anyExtendedKeyUsage` and also apply
+/// to CAs.
 fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
     use X509ExtendedKeyUsage as Usage;
     let (usages, netscape_bit, missing) = match role {
@@ -247,12 +250,12 @@ fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
     }
 }
 
-/// The host must be a subject alternative name. If there is no DNS name among those, the common name counts.
+/// Checks that the host matches a subject alternative name, or the common name if the certificate has no DNS names.
 pub(crate) fn check_host(own: &X509Ref, host: &ServerName<'_>) -> Result<(), CertificateError> {
     let is_dns_name = |name: &Vec<u8>| name.first() == Some(&DNS_NAME_TAG);
     let lacks_dns_name =
         certificate::alternative_names(own).is_some_and(|all| !all.iter().any(is_dns_name));
-    // As its own anchor, so that only the name is checked.
+    // Use the certificate as its own anchor, so that only the name is checked.
     let outcome = validate(own, &[], own, |parameters| {
         parameters.set_flags(X509VerifyFlags::NO_CHECK_TIME | X509VerifyFlags::IGNORE_CRITICAL)?;
         parameters.set_hostflags(match lacks_dns_name {
@@ -276,7 +279,7 @@ pub(crate) fn parse(der: &CertificateDer<'_>) -> Result<X509, CertificateError> 
     X509::from_der(der).map_err(|_| CertificateError::BadEncoding)
 }
 
-/// Compares as RFC 5280 says: case, spaces and string types do not count.
+/// Compares names according to RFC 5280, ignoring case, spaces and string types.
 pub(crate) fn is_same_name(one: &X509NameRef, other: &X509NameRef) -> bool {
     one.try_cmp(other).is_ok_and(std::cmp::Ordering::is_eq)
 }

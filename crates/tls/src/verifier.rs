@@ -11,7 +11,7 @@ use rustls::{
 use crate::scheme;
 use crate::trust::{self, Role, Trust};
 
-/// Total size of the CA names that are sent to a client, in bytes; Java rejects handshake messages above 32 KiB.
+/// The maximum total size of the CA names sent to a client, in bytes; Java rejects handshake messages above 32 KiB.
 const HINTS_MAX: usize = 30_000;
 
 fn verify_signature(
@@ -27,7 +27,7 @@ fn verify_signature(
     Err(CertificateError::BadSignature.into())
 }
 
-/// The methods that both verifier traits have.
+/// The methods that both verifier traits share.
 macro_rules! handshake_signature_methods {
     () => {
         fn verify_tls12_signature(

@@ -1,7 +1,7 @@
-//! Which certificates are accepted, and which CRLs count. `stores/certificates/README.md` says how they were made; the conformance
-//! tests show the same ones to Kafka.
+//! Tests which certificates are accepted and which CRLs apply. `stores/certificates/README.md` describes how they were
+//! generated; the conformance tests present the same ones to Kafka.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod connection;
 mod shared;
@@ -13,7 +13,7 @@ use connection::{connect, outcome, trusting};
 use ottla_tls::{ClientAuth, Crl, CrlFetcher, ServerTls, TlsSettings};
 use shared::{NOW, pem_keys, stores};
 
-/// Settings with a key store of that directory.
+/// Settings with a key store from `stores/certificates`.
 fn peer(name: &str) -> TlsSettings {
     let mut settings =
         trusting(pem_keys(&format!("certificates/{name}.pem")), "certificates/trust.pem");
@@ -30,14 +30,15 @@ fn names(prefix: &str) -> Vec<String> {
     names
 }
 
-/// Why `verifier` rejects the certificate as a client's, in each protocol version; empty if it accepts it.
+/// The error with which `verifier` rejects the certificate as a client certificate, in both protocol versions; empty if
+/// it is accepted.
 fn as_client(name: &str, verifier: &TlsSettings) -> String {
     let [old, new] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
         let mut client = peer(name);
         client.protocols = vec![protocol.to_owned()];
         outcome(verifier, &client, "localhost").err().unwrap_or_default()
     });
-    // Expiry errors have the time.
+    // Compare only part of the message, because validity errors include the current time.
     assert_eq!(old.split(':').nth(1), new.split(':').nth(1), "{name}: {old} / {new}");
     new
 }
@@ -117,7 +118,7 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
         ("crl-client", "revokes.der", "it is revoked"),
         ("crl-client", "root.pem revokes.pem", "it is revoked"),
         ("crl-client", "expired.pem root.pem", ""),
-        ("crl-client", "issuing.pem", "there is no CRL of its issuer"),
+        ("crl-client", "issuing.pem", "there is no CRL from its issuer"),
         ("crl-client", "impostor.pem", "not signed with its issuer's key"),
         ("crl-client", "expired.pem", "its CRL expired on Feb  1 00:00:00 2020"),
         ("crl-client", "delta.pem", "is a delta"),
@@ -147,7 +148,7 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
             "third.pem revokes-issuing.pem",
             "CN=also-trusted,O=Ottla\": it is revoked",
         ),
-        ("accept-version1-namesake", "issuing.pem", "there is no CRL of its issuer"),
+        ("accept-version1-namesake", "issuing.pem", "there is no CRL from its issuer"),
         ("accept-pinned", "root.pem", ""),
         ("accept-pinned", "revokes-pinned.pem", "it is revoked"),
     ] {
@@ -160,7 +161,7 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
         }
     }
 
-    // A new file applies with the next reload, and a corrupt one leaves the old in use.
+    // A new file takes effect at the next reload, and a corrupt file leaves the old one in use.
     std::fs::write(&path, crl_bytes("root.pem")).unwrap();
     let key_store = path.with_extension("pem");
     std::fs::copy(verifier.key_store.replace(key_store.clone()).unwrap(), &key_store).unwrap();
@@ -176,7 +177,7 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
     );
     std::fs::write(&path, crl_bytes("expired.pem")).unwrap();
     assert!(tls.reload(NOW).unwrap_err().to_string().contains("all its CRLs have expired"));
-    // A missing key store does not hold a CRL back.
+    // A missing key store does not block a CRL update.
     std::fs::remove_file(key_store).unwrap();
     std::fs::write(&path, crl_bytes("root.pem")).unwrap();
     assert!(tls.reload(NOW).is_err() && is_accepted());
@@ -199,7 +200,7 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
         own.protocols = vec![protocol.to_owned()];
         for (server, client) in [(checking(own.clone()), own.clone()), (own.clone(), checking(own))]
         {
-            // The same configurations, which would resume the first session.
+            // Reuse the configurations, so that the second handshake could resume the first session.
             let (server, client) =
                 (server.server_config().unwrap(), client.client_config().unwrap());
             for is_revoked in [false, true] {
@@ -211,13 +212,13 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
     }
     let mut verifier = checking(peer("accept-usual"));
     assert!(as_client("accept-usual", &verifier).contains("it names no CRL distribution point"));
-    // A file that is older does not hide what the distribution point says.
+    // An older CRL file does not override the distribution point.
     verifier.crl_file = Some(stores("certificates/crl-root.pem"));
     assert!(as_client("crl-client", &verifier).contains("it is revoked"));
 
     let mut verifier = trusting(peer("accept-usual"), "ca.pem");
     verifier.crl_fetcher =
-        Some(CrlFetcher::new(|url| panic!("{url} is of an untrusted certificate")));
+        Some(CrlFetcher::new(|url| panic!("fetched {url} for an untrusted certificate")));
     assert!(as_server("crl-client", &verifier).contains("UnknownIssuer"));
 }
 
@@ -256,5 +257,8 @@ fn a_verified_crl_is_replaced_only_by_a_usable_one_that_is_not_older() {
     ] {
         assert_eq!(crls.first().unwrap().outlasts(&parse(name), NOW), is_kept, "{name}");
     }
-    assert!(!parse("root.pem").first().unwrap().outlasts(&[], NOW), "it was never verified");
+    assert!(
+        !parse("root.pem").first().unwrap().outlasts(&[], NOW),
+        "an unverified CRL must not be kept"
+    );
 }

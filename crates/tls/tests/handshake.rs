@@ -1,10 +1,6 @@
-//! Handshakes in memory: which certificates are trusted, and what a reload changes.
+//! In-memory handshakes: which certificates are trusted, and what a reload changes.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod connection;
 mod shared;
@@ -61,7 +57,7 @@ fn a_server_is_trusted_as_by_java() {
         ("server.pem", "ca.pem", "localhost", ""),
         ("server.pem", "ca.pem", "b1.brokers.example", ""),
         ("server.pem", "ca.pem", "127.0.0.1", ""),
-        // The common name does not count beside alternative names.
+        // The common name is ignored if there are subject alternative names.
         (
             "server.pem",
             "ca.pem",
@@ -80,7 +76,7 @@ fn a_server_is_trusted_as_by_java() {
         ),
         ("self-signed-keytool.pem", "self-signed-keytool.pem", "localhost", ""),
         ("self-signed-keytool.pem", "ca.pem", "localhost", unknown),
-        // A certificate that is itself trusted does not expire.
+        // A directly trusted certificate does not expire.
         ("expired.pem", "expired.pem", "localhost", ""),
     ] {
         let what = format!("{keys} {trust} {host}");
@@ -140,7 +136,12 @@ fn cipher_suites_go_by_javas_names() {
     assert_eq!(cipher_suite_name(suite), "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
     server.cipher_suites.pop();
     let text = server.server_config().unwrap_err().to_string();
-    assert!(text.starts_with("ssl.cipher.suites names none of TLS_AES_256_GCM_SHA384"), "{text}");
+    assert!(
+        text.starts_with(
+            "ssl.cipher.suites lists no supported cipher suite; use one of TLS_AES_256_GCM_SHA384"
+        ),
+        "{text}"
+    );
 }
 
 #[test]
@@ -166,8 +167,11 @@ fn a_new_store_is_taken_if_it_is_good() {
         assert!(trusts("self-signed.pem"), "{name}");
     };
     refused("ca.pem", "has no private key");
-    refused("expired.pem", "has expired");
-    refused("version-1.pem", "it is for CN=localhost,O=Ottla instead of CN=localhost");
+    refused("expired.pem", "the certificate of CN=localhost expired");
+    refused(
+        "version-1.pem",
+        "its distinguished name is CN=localhost,O=Ottla instead of CN=localhost",
+    );
 
     put("self-signed-keytool.pem");
     assert!(tls.reload(NOW).unwrap());
@@ -176,9 +180,11 @@ fn a_new_store_is_taken_if_it_is_good() {
     put("server.pem");
     settings.allow_dn_changes = true;
     assert!(tls.replace(settings.clone(), NOW).unwrap());
-    // The broker's certificate has alternative names, which the next one lacks.
+    // The broker's certificate has subject alternative names, which the next one lacks.
     put("self-signed.pem");
-    assert!(tls.reload(NOW).unwrap_err().to_string().contains("it lacks alternative names"));
+    assert!(
+        tls.reload(NOW).unwrap_err().to_string().contains("it lacks subject alternative names")
+    );
     settings.allow_san_changes = true;
     assert!(tls.replace(settings, NOW).unwrap());
     std::fs::remove_dir_all(&folder).unwrap();

@@ -1,6 +1,6 @@
-//! Certificates of an own authority, and trust stores for it, in the hands of clients and servers.
+//! Tests that clients and servers can use the certificates and trust stores of the built-in CA.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ottla_tls::{
 };
 use ottla_types::WallTime;
 
-/// The first of January 2027.
+/// 1 January 2027.
 const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -45,7 +45,7 @@ fn a_node_is_trusted_by_its_authority_and_for_its_hosts() {
     let late = NOW.plus(41 * DAY);
     assert!(settings.check_own_certificate(late).unwrap_err().to_string().contains("expired"));
     let error = authority.issue("n", &["no host".to_owned()], for_days(1)).unwrap_err();
-    assert_eq!(error.to_string(), "\"no host\" is no name of a host");
+    assert_eq!(error.to_string(), "\"no host\" is not a valid host name or IP address");
 }
 
 #[test]
@@ -76,6 +76,6 @@ fn a_trust_store_is_read_with_its_password_alone() {
         ClientTls::client(settings).map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(open("hush"), Ok(()));
-    assert!(open("hash").unwrap_err().contains("the password of the store is wrong"));
+    assert!(open("hash").unwrap_err().contains("the store password is wrong"));
     std::fs::remove_file(&path).unwrap();
 }

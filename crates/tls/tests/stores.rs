@@ -1,10 +1,6 @@
-//! Stores as keytool and openssl write them (`tests/stores`), and what is said of wrong ones.
+//! Tests for stores written by keytool and openssl (`tests/stores`), and for the errors about invalid ones.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod shared;
 
@@ -14,7 +10,7 @@ use ottla_tls::{ServerTls, StoreType, TlsSettings, certificate_facts};
 use proptest::prelude::*;
 use shared::{NOW, pem_keys, stores};
 
-/// The text of a store.
+/// Reads a store as text.
 fn read(name: &str) -> String {
     std::fs::read_to_string(stores(name)).unwrap()
 }
@@ -68,7 +64,7 @@ fn every_format_has_the_same_key_and_chain() {
 fn stores_may_be_inline() {
     let mut settings = TlsSettings::default();
     settings.key_store_type = StoreType::Pem;
-    // A properties file joins lines with blanks.
+    // A properties file joins lines with spaces.
     settings.key = Some(read("server-aes.pem").replace('\n', " ").into());
     settings.certificate_chain = settings.key.clone();
     settings.key_password = Some("secret".into());
@@ -114,15 +110,15 @@ fn errors_name_the_file_and_the_cause() {
     let wrong = |settings: &mut TlsSettings| settings.key_store_password = Some("wrong".into());
     let wrong_key = |settings: &mut TlsSettings| settings.key_password = Some("wrong".into());
     for name in ["server.p12", "server-openssl.p12", "server-legacy.p12", "server.jks"] {
-        let expected = format!("key store {name}: the password of the store is wrong");
+        let expected = format!("key store {name}: the store password is wrong");
         assert_eq!(with(name, wrong), expected);
     }
     for name in ["server.p12", "server.jks", "server-aes.pem", "server-3des.pem"] {
-        let expected = format!("key store {name}: the password of the key is wrong");
+        let expected = format!("key store {name}: the key password is wrong");
         assert_eq!(with(name, wrong_key), expected);
     }
     let as_is = |name: &str| with(name, |_| {});
-    assert_eq!(as_is("missing.p12"), "key store missing.p12 cannot be read");
+    assert_eq!(as_is("missing.p12"), "failed to read key store missing.p12");
     assert_eq!(
         with("server.p12", |s| (s.key_store_type, s.key_store_password) = (StoreType::Pem, None)),
         "key store server.p12 cannot be used: it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text"
@@ -131,7 +127,7 @@ fn errors_name_the_file_and_the_cause() {
     assert_eq!(as_is("ca.pem"), "key store ca.pem has no private key");
     assert_eq!(
         as_is("server-aes.pem"),
-        "key store server-aes.pem: the key is encrypted, and no password is configured"
+        "key store server-aes.pem: the key is encrypted, but no password is configured"
     );
     assert_eq!(
         with("server.pem", |s| {
@@ -146,7 +142,7 @@ fn errors_name_the_file_and_the_cause() {
     );
     assert_eq!(
         with("server.p12", |s| s.protocols = vec!["TLSv1".to_owned()]),
-        "ssl.enabled.protocols is TLSv1, of which nothing is safe: add TLSv1.2 or TLSv1.3"
+        "ssl.enabled.protocols=TLSv1 lists no secure protocol; add TLSv1.2 or TLSv1.3"
     );
 }
 
@@ -179,13 +175,13 @@ fn a_broker_must_trust_its_own_certificate() {
     settings.trust_store = Some(stores("ca.pem"));
     settings.trust_store_type = StoreType::Pem;
     let text = settings.check_own_certificate(NOW).unwrap_err().to_string();
-    assert!(text.contains("the certificate of CN=localhost has expired"), "{text}");
+    assert!(text.contains("the certificate of CN=localhost expired"), "{text}");
     settings.key_store = Some(stores("self-signed.pem"));
     let text = settings.check_own_certificate(NOW).unwrap_err().to_string();
     assert!(text.contains("the trust store does not accept its certificate"), "{text}");
 }
 
-/// A client's certificate is read before the client is trusted.
+/// A client's certificate is parsed before the client is trusted.
 #[test]
 fn damaged_certificates_do_no_harm() {
     for name in ["server.pem", "version-1.pem"] {
@@ -209,12 +205,12 @@ proptest! {
     }
 }
 
-/// Every store with one bit changed, and cut off, at many places: an error or not, but never a panic.
+/// Flips one bit and truncates each store at many positions. The result may be an error, but never a panic.
 #[test]
 fn damaged_stores_do_no_harm() {
     let folder = std::env::temp_dir().join(format!("ottla-tls-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
-    let path = folder.join("damaged");
+    let path = folder.join("corrupt");
     for name in ["server.jks", "trust.jks", "trust.p12", "server-legacy.p12"] {
         let whole = std::fs::read(stores(name)).unwrap();
         for at in (0..whole.len()).step_by(if name.ends_with(".p12") { 17 } else { 3 }) {
@@ -222,7 +218,7 @@ fn damaged_stores_do_no_harm() {
             damaged[at] ^= 1 << (at % 8);
             for bytes in [&damaged[..], &whole[..at]] {
                 std::fs::write(&path, bytes).unwrap();
-                // Without a password the checksum does not hide the parser from the damage.
+                // Without a password the checksum is not verified, so the corruption reaches the parser.
                 let mut settings = TlsSettings::default();
                 settings.trust_store = Some(path.clone());
                 let _ = settings.client_config();

@@ -1,7 +1,7 @@
-//! Requests to a shard and its responses: Kafka's requests without their wire form.
+//! A shard's requests and responses: Kafka's APIs, independent of their wire format.
 //!
-//! The caller handles authorization, checks that topics exist, and does what depends on an API
-//! version only in its encoding.
+//! The caller handles authorization, checks that topics exist, and deals with API version differences that affect only
+//! the encoding.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use ottla_types::{ProducerEpoch, ProducerId, TopicPartition, WallTime};
 
 use crate::names::{AppendId, Outcome, Status, Token, TransactionVersion, TransactionalId};
 
-/// Why a request was refused. Each is the Kafka error of the same name.
+/// Why a request was rejected. Each variant is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
-    /// The log could not take the record. The client is not told the reason, as in Kafka.
+    /// The record could not be appended to the log. As in Kafka, the reason is not reported to the client.
     #[error("the coordinator failed")]
     UnknownServerError,
     /// The partition is being loaded.
@@ -28,28 +28,28 @@ pub enum TxnError {
     #[error("not the coordinator of this transactional id")]
     NotCoordinator,
     /// The transactional id is empty.
-    #[error("a transactional id has characters")]
+    #[error("the transactional id is empty")]
     InvalidRequest,
     /// The timeout is zero, negative or too long.
-    #[error("not an allowed transaction timeout")]
+    #[error("invalid transaction timeout")]
     InvalidTransactionTimeout,
     /// This broker does not allow two-phase commit (KIP-939).
-    #[error("two-phase commit is not allowed")]
+    #[error("two-phase commit is not enabled")]
     TransactionalIdAuthorizationFailed,
-    /// Prepared transactions cannot be kept yet; neither can they in Kafka (KIP-939).
-    #[error("a prepared transaction cannot be kept")]
+    /// Keeping a prepared transaction is not supported yet, as in Kafka (KIP-939).
+    #[error("keeping a prepared transaction is not supported")]
     UnsupportedVersion,
-    /// The transactional id has another producer id, or is unknown.
-    #[error("not the producer id of this transactional id")]
+    /// The transactional id is mapped to a different producer id, or is unknown.
+    #[error("the producer id does not match the transactional id")]
     InvalidProducerIdMapping,
     /// Another process has taken over the transactional id.
-    #[error("a newer producer has this transactional id")]
+    #[error("fenced by a newer producer with the same transactional id")]
     ProducerFenced,
-    /// Another change of this transactional id is in progress: the client must try again.
-    #[error("the last change is not complete")]
+    /// Another update of this transactional id is in progress; the client must retry.
+    #[error("another update of this transactional id is in progress")]
     ConcurrentTransactions,
-    /// The transaction's current state does not allow this end.
-    #[error("the transaction is in another state")]
+    /// The transaction's current state does not allow the requested commit or abort.
+    #[error("invalid transaction state for this operation")]
     InvalidTxnState,
     /// The transactional id does not exist.
     #[error("no such transactional id")]
@@ -57,7 +57,7 @@ pub enum TxnError {
 }
 
 impl From<AppendFailure> for TxnError {
-    /// Kafka's mapping of append errors to what producers understand.
+    /// Kafka's mapping of append errors to errors that producers understand.
     fn from(failure: AppendFailure) -> Self {
         match failure {
             AppendFailure::Unavailable => Self::CoordinatorNotAvailable,
@@ -74,15 +74,15 @@ impl From<AppendFailure> for TxnError {
 /// A producer id with its epoch.
 pub type Credentials = (ProducerId, ProducerEpoch);
 
-/// One request. The variants carry Kafka's names.
+/// A request to a shard. The variants are named after Kafka's APIs.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Request {
-    /// Start a producer with a transactional id, or continue after an error.
+    /// Initialize a transactional producer, or recover it after an error.
     InitProducerId(InitProducerId),
-    /// Add partitions to the transaction; the first ones begin it.
+    /// Add partitions to the transaction; adding the first partitions begins it.
     AddPartitions(Partitions),
-    /// Check that partitions are in the transaction; sent by the leader of a partition.
+    /// Verify that partitions are in the transaction; sent by a partition leader.
     VerifyPartitions(Partitions),
     /// Commit or abort.
     EndTxn(EndTxn),
@@ -92,26 +92,26 @@ pub enum Request {
     List(ListFilter),
 }
 
-/// One answer, of the same variant as its request.
+/// A response, of the same variant as its request.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Response {
-    /// To [`Request::InitProducerId`].
+    /// The response to [`Request::InitProducerId`].
     InitProducerId(Result<Credentials, TxnError>),
-    /// To [`Request::AddPartitions`].
+    /// The response to [`Request::AddPartitions`].
     AddPartitions(Result<(), TxnError>),
-    /// To [`Request::VerifyPartitions`]: the requested partitions that are not in the transaction.
+    /// The response to [`Request::VerifyPartitions`]: the requested partitions that are not in the transaction.
     VerifyPartitions(Result<BTreeSet<TopicPartition>, TxnError>),
-    /// To [`Request::EndTxn`]: producer id and epoch for the next transaction.
+    /// The response to [`Request::EndTxn`]: the producer id and epoch for the next transaction.
     EndTxn(Result<Credentials, TxnError>),
-    /// To [`Request::Describe`].
+    /// The response to [`Request::Describe`].
     Describe(Result<Box<Described>, TxnError>),
-    /// To [`Request::List`].
+    /// The response to [`Request::List`].
     List(Result<Vec<Listed>, TxnError>),
 }
 
 impl Response {
-    /// Turns this into the response to a request whose record was not committed.
+    /// Converts this to an error response, for a request whose record was not committed.
     pub(crate) fn fail(self, error: TxnError) -> Self {
         match self {
             Self::InitProducerId(_) => Self::InitProducerId(Err(error)),
@@ -125,7 +125,7 @@ impl Response {
 }
 
 impl Request {
-    /// The transactional id of the request; `None` if it concerns all ids.
+    /// The transactional id of the request; `None` if the request applies to all ids.
     pub fn id(&self) -> Option<&TransactionalId> {
         match self {
             Self::InitProducerId(request) => Some(&request.id),
@@ -136,7 +136,7 @@ impl Request {
         }
     }
 
-    /// The response to a request that is refused; also for callers without a shard.
+    /// The error response for this request; also useful to callers without a shard.
     pub fn refuse(&self, error: TxnError) -> Response {
         match self {
             Self::InitProducerId(_) => Response::InitProducerId(Err(error)),
@@ -149,31 +149,31 @@ impl Request {
     }
 }
 
-/// Start a producer with a transactional id, or continue after an error (API key 22).
+/// Initialize a transactional producer, or recover it after an error (API key 22).
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitProducerId {
     /// The transactional id.
     pub id: TransactionalId,
     /// Transaction timeout in milliseconds.
     pub timeout_ms: i32,
-    /// The producer id and epoch that the client has, if it continues after an error (KIP-360).
+    /// The client's current producer id and epoch, if it is recovering from an error (KIP-360).
     pub expected: Option<Credentials>,
-    /// Two-phase commit: only the client ends its transactions, no timeout does (KIP-939).
+    /// Whether to use two-phase commit, in which transactions never time out and only the client ends them (KIP-939).
     pub two_phase_commit: bool,
     /// Whether to keep a prepared transaction (KIP-939).
     pub keep_prepared: bool,
 }
 
-/// Partitions of a transaction (API key 24).
+/// Partitions to add to a transaction, or to verify (API key 24).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Partitions {
     /// The transactional id.
     pub id: TransactionalId,
-    /// Its producer.
+    /// The producer id and epoch.
     pub producer: Credentials,
     /// The partitions.
     pub partitions: BTreeSet<TopicPartition>,
-    /// Level of `transaction.version` that the client uses; ignored when partitions are verified.
+    /// The `transaction.version` level that the client uses; ignored when verifying partitions.
     pub version: TransactionVersion,
 }
 
@@ -182,18 +182,18 @@ pub struct Partitions {
 pub struct EndTxn {
     /// The transactional id.
     pub id: TransactionalId,
-    /// Its producer.
+    /// The producer id and epoch.
     pub producer: Credentials,
     /// Commit or abort.
     pub outcome: Outcome,
-    /// Level of `transaction.version` that the client uses.
+    /// The `transaction.version` level that the client uses.
     pub version: TransactionVersion,
 }
 
-/// Filters of a list of transactional ids (API key 66). An empty filter matches all.
+/// Filters for ListTransactions (API key 66). An empty filter matches everything.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListFilter {
-    /// Only these producers.
+    /// Only these producer ids.
     pub producers: BTreeSet<ProducerId>,
     /// Only these states; `None` for all.
     pub states: Option<BTreeSet<Status>>,
@@ -201,58 +201,57 @@ pub struct ListFilter {
     pub longer_than: Option<Duration>,
 }
 
-/// One transactional id of a list.
+/// An entry in a ListTransactions response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listed {
     /// The transactional id.
     pub id: TransactionalId,
-    /// Its producer.
+    /// The producer id.
     pub producer: ProducerId,
     /// State of the transaction.
     pub status: Status,
 }
 
-/// A transactional id in detail (API key 65).
+/// The description of a transactional id (API key 65).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described {
-    /// Its producer.
+    /// The producer id and epoch.
     pub producer: Credentials,
     /// State of the transaction.
     pub status: Status,
     /// Transaction timeout.
     pub timeout: Duration,
-    /// Start of the current transaction, or else of the last one.
+    /// Start time of the current transaction, or else of the previous transaction.
     pub started: Option<WallTime>,
     /// Partitions of the transaction that have no marker yet.
     pub partitions: BTreeSet<TopicPartition>,
 }
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Answer a request. Every token is answered exactly once.
+    /// Send a response. Every token receives exactly one.
     Reply {
-        /// The request.
+        /// Identifies the request.
         token: Token,
-        /// The answer.
+        /// The response.
         response: Response,
     },
     /// Append these records, as one batch, to the partition; then call [`crate::TxnShard::appended`] or
     /// [`crate::TxnShard::append_failed`] before anything else.
     Append {
-        /// Names the append.
+        /// Identifies the append.
         id: AppendId,
         /// Never empty.
         records: Vec<Record>,
     },
-    /// Write markers, retrying without limit, and report each partition with
-    /// [`crate::TxnShard::marked`].
+    /// Write transaction markers, retrying indefinitely, and report each partition with [`crate::TxnShard::marked`].
     Mark(Markers),
-    /// Get a new producer id and pass it to [`crate::TxnShard::producer_id`]; requests wait for it.
+    /// Allocate a new producer id and pass it to [`crate::TxnShard::producer_id`]; requests are waiting for it.
     WantProducerId,
 }
 
-/// What a [`crate::TxnShard`] wants done besides answers and appends, when a driver runs it.
+/// An action other than a response or an append that a [`crate::TxnShard`] requests when a driver runs it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// As [`Output::Mark`].
@@ -266,11 +265,11 @@ pub enum Effect {
 pub struct Markers {
     /// The transactional id.
     pub id: TransactionalId,
-    /// The producer, with the epoch that the markers must have.
+    /// The producer id, and the epoch that the markers must carry.
     pub producer: Credentials,
     /// Commit or abort.
     pub outcome: Outcome,
-    /// Level of `transaction.version` that the client uses: leaders check markers by it (KIP-1228).
+    /// The `transaction.version` level that the client uses; leaders validate markers according to it (KIP-1228).
     pub version: TransactionVersion,
     /// Never empty.
     pub partitions: BTreeSet<TopicPartition>,

@@ -1,39 +1,38 @@
-//! Settings of transaction coordinators. Values only; crate `config` parses the keys.
+//! Transaction coordinator configuration. Values only; the `config` crate parses the keys.
 
 use std::time::Duration;
 
 use crate::names::TransactionVersion;
 
-/// Settings of the coordinators of one broker. The doc of each field names its Kafka key.
+/// Configuration of a broker's transaction coordinators. Each field's doc names its Kafka key, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TxnConfig {
-    /// `transaction.max.timeout.ms`: longest transaction timeout that a producer may request.
+    /// `transaction.max.timeout.ms`: the maximum transaction timeout that a producer may request.
     pub timeout_max: Duration,
     /// `transactional.id.expiration.ms`: how long an unused transactional id is kept.
     pub id_expiration: Duration,
-    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: interval of the search for
-    /// timed-out transactions, while any is open.
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: how often to check for timed-out transactions,
+    /// while any transaction is open.
     pub timeout_check_interval: Duration,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: interval of the search for
-    /// unused ids.
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often to check for expired transactional ids.
     pub expiration_check_interval: Duration,
     /// `transaction.two.phase.commit.enable`: whether producers may use two-phase commit.
     pub two_phase_commit: bool,
-    /// The cluster's finalized level of `transaction.version`.
+    /// The cluster's finalized `transaction.version` level.
     pub version: TransactionVersion,
-    /// How long a response waits for its record to be committed (`request.timeout.ms` of brokers).
+    /// How long a response waits for its record to be committed (the broker's `request.timeout.ms`).
     pub commit_timeout: Duration,
-    /// How long a record or the markers of a transaction may be pending before this coordinator
-    /// counts as cut off from the cluster. Other requests are then told to look for the coordinator
-    /// again, because another broker may have taken over.
+    /// How long a record or a transaction's markers may be pending before this coordinator is considered partitioned
+    /// from the cluster. Other requests then fail with `CoordinatorNotAvailable`, so that clients rediscover the
+    /// coordinator: another broker may have taken over.
     pub commit_patience: Duration,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long the request of a partition's leader
-    /// waits for the end of the producer's last transaction before the leader must retry.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a partition leader's request waits for the producer's
+    /// previous transaction to complete before the leader must retry.
     pub end_patience: Duration,
-    /// Pause before the last record of a transaction is written again after a failed append.
+    /// Backoff before retrying a failed append of a transaction's completion record.
     pub retry_backoff: Duration,
-    /// Records share an append until it has this many bytes.
+    /// Records are batched into one append until it reaches this many bytes.
     pub append_bytes_target: usize,
 }
 

@@ -1,31 +1,32 @@
 //! Kafka's transaction coordinator as a pure state machine.
 //!
-//! A [`TxnShard`] holds the transactional ids of one partition of `__transaction_state`: their
-//! producers, the partitions in their transactions, and how these end. It does no I/O and reads
-//! neither a clock nor random numbers: time, producer ids and the results of appends are arguments,
-//! and [`TxnShard::poll_output`] returns what the caller must do.
+//! A [`TxnShard`] holds the transactional ids of one `__transaction_state` partition: their producers, and the
+//! partitions and outcomes of their transactions. It does no I/O and reads neither a clock nor random numbers: time,
+//! producer ids and append results are arguments, and [`TxnShard::poll_output`] returns the actions that the caller
+//! must perform.
 //!
 //! How to drive it:
-//! 1. [`TxnShard::new`], then [`TxnShard::replay`] for every record of the partition, then [`TxnShard::loaded`].
-//! 2. [`TxnShard::handle`] for requests, [`TxnShard::handle_timeout`] when the time of [`TxnShard::poll_timeout`]
-//!    has come, [`TxnShard::high_watermark`] when it moves, [`TxnShard::marked`] when partitions have a marker.
-//! 3. After each of these, [`TxnShard::poll_output`] until it is `None`. An [`Output::Append`] is carried out at once
-//!    and answered by [`TxnShard::appended`] or [`TxnShard::append_failed`] before anything else.
+//! 1. Call [`TxnShard::new`], then [`TxnShard::replay`] for every record in the partition, then [`TxnShard::loaded`].
+//! 2. Call [`TxnShard::handle`] for requests, [`TxnShard::handle_timeout`] at the deadline from
+//!    [`TxnShard::poll_timeout`], [`TxnShard::high_watermark`] when it advances, and [`TxnShard::marked`] when markers
+//!    have been written.
+//! 3. After each of these, call [`TxnShard::poll_output`] until it returns `None`. Perform an [`Output::Append`]
+//!    immediately, and report the result with [`TxnShard::appended`] or [`TxnShard::append_failed`] before any other
+//!    call.
 //!
-//! A [`Driver`](ottla_coordinator::Driver) does all of this on the log of a partition.
+//! A [`Driver`](ottla_coordinator::Driver) does all of this on a partition's log.
 //!
-//! A change takes effect, and its response is returned, when its record is committed. Until then
-//! other requests for the same transactional id are told to retry. If an append fails, its changes
-//! are dropped.
+//! A change takes effect, and its response is returned, when its record is committed. Until then other requests for the
+//! same transactional id receive a retriable error. If an append fails, its changes are dropped.
 //!
-//! The caller writes the markers, finds the leaders of partitions, and decodes and encodes
-//! messages. Crate `log` checks the batches that producers write to partitions.
+//! The caller writes the markers, finds partition leaders, and decodes and encodes messages. The `log` crate validates
+//! the batches that producers write to partitions.
 
 #![doc = include_str!("../README.md")]
 
 mod api;
 mod config;
-#[allow(unused_variables, reason = "generated code has one form, whatever a message holds")]
+#[allow(unused_variables, reason = "generated code has the same shape for every message")]
 pub mod generated;
 mod journal;
 mod names;

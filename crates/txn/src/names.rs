@@ -1,4 +1,4 @@
-//! Names and versions used by transactions.
+//! Identifiers, versions and states used by transactions.
 
 use ottla_types::text_names;
 pub use ottla_types::{AppendId, Now, Token};
@@ -8,20 +8,21 @@ text_names! {
     TransactionalId
 }
 
-/// Level of the feature `transaction.version`, of the cluster or of one client.
+/// A level of the `transaction.version` feature, for the cluster or for one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TransactionVersion {
     /// Up to Kafka 3.9.
     #[default]
     V0,
-    /// Records can have additional fields (KIP-915).
+    /// Records can have tagged fields (KIP-915).
     V1,
     /// Every transaction has a new producer epoch (KIP-890).
     V2,
 }
 
 impl TransactionVersion {
-    /// The version of a feature level or record; newer levels count as the newest known one.
+    /// The version for a level from the feature or from a record; unknown higher levels map to the latest known
+    /// version.
     pub const fn from_level(level: i16) -> Self {
         match level {
             i16::MIN..=0 => Self::V0,
@@ -48,9 +49,9 @@ impl TransactionVersion {
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// Its records become visible.
+    /// The transaction's records become visible.
     Commit,
-    /// Its records are skipped by consumers.
+    /// The transaction's records are skipped by `read_committed` consumers.
     Abort,
 }
 
@@ -82,7 +83,7 @@ impl Status {
         Self::CompleteAbort,
     ];
 
-    /// Kafka's name.
+    /// Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -94,7 +95,7 @@ impl Status {
         }
     }
 
-    /// Its number in records.
+    /// The state's numeric id in records.
     pub const fn id(self) -> i8 {
         match self {
             Self::Empty => 0,

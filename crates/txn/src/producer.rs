@@ -1,26 +1,24 @@
 //! The producer id and epochs of a transactional id.
 //!
-//! Each method returns the producer as it will be when its record is committed. A higher epoch
-//! fences processes with a lower one; when the epochs of an id are nearly used up, the producer
-//! gets a new id.
+//! Each method returns the producer as it will be once its record is committed. A higher epoch fences processes with a
+//! lower epoch; when the epochs of a producer id are nearly exhausted, the producer gets a new id.
 
 use ottla_types::{ProducerEpoch, ProducerId};
 
-/// From this epoch on the producer needs a new id. One epoch is left for the marker that ends its
-/// transaction.
+/// At this epoch the producer needs a new id. One epoch is reserved for the marker that ends its transaction.
 const EXHAUSTED: ProducerEpoch = ProducerEpoch(32_766);
-/// The highest epoch; clients never get it.
+/// The highest epoch; it is never given to clients.
 const HIGHEST: ProducerEpoch = ProducerEpoch(32_767);
 
 /// The producer of a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// The previous epoch, for a client that missed the response with the new one (KIP-360). It is
-    /// not in the records, so it is lost when another coordinator takes over.
+    /// The previous epoch, for a client that missed the response with the new epoch (KIP-360). It is not persisted, so
+    /// it is lost when another coordinator takes over.
     pub last_epoch: Option<ProducerEpoch>,
     /// The id before the last change of any kind; usually the same as `id`.
     pub previous_id: Option<ProducerId>,
@@ -40,29 +38,30 @@ impl Producer {
         }
     }
 
-    /// Whether the id has no epochs left for another transaction.
+    /// Whether the producer id has no epochs left for another transaction.
     pub fn is_exhausted(&self) -> bool {
         is_exhausted(self.epoch)
     }
 
-    /// Whether a client with this id and epoch is this producer, or had its previous id (KIP-360).
+    /// Whether a client with this id and epoch is this producer, under its current id or its exhausted previous id
+    /// (KIP-360).
     pub(crate) fn was(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.id || (Some(id) == self.previous_id && is_exhausted(epoch))
     }
 
-    /// Keeps id and epoch, for a change of something else.
+    /// Keeps the id and epoch, for a change that affects neither.
     pub(crate) fn same(self) -> Self {
         Self { previous_id: Some(self.id), ..self }
     }
 
-    /// The next epoch. `remember` keeps the current one for a client that may still retry with it.
+    /// Bumps the epoch. `remember` keeps the current epoch as `last_epoch`, for a client that may still retry with it.
     pub(crate) fn bumped(self, remember: bool) -> Self {
         let last_epoch = remember.then_some(self.epoch);
         let epoch = ProducerEpoch(self.epoch.0 + 1).min(HIGHEST);
         Self { epoch, last_epoch, ..self.same() }
     }
 
-    /// A new id with its first epoch.
+    /// Switches to a new producer id, at epoch zero.
     pub(crate) fn rotated(self, id: ProducerId, remember: bool) -> Self {
         let last_epoch = remember.then_some(self.epoch);
         Self { id, epoch: ProducerEpoch::ZERO, last_epoch, ..self.same() }
@@ -77,14 +76,14 @@ impl Producer {
         }
     }
 
-    /// Whether this producer is the result of ending a transaction with `id` and `epoch`: the
-    /// client then repeats a request whose response it missed.
+    /// Whether this producer results from ending a transaction with `id` and `epoch`, which means that the client is
+    /// retrying a request whose response it missed.
     pub(crate) fn has_followed(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let bumped = self.id == id && u32::from(self.epoch.0) == u32::from(epoch.0) + 1;
         bumped || self.has_replaced(id, epoch)
     }
 
-    /// Whether this producer replaced `id`, whose epochs were used up.
+    /// Whether this producer replaced `id`, whose epochs were exhausted.
     pub(crate) fn has_replaced(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.previous_id == Some(id) && epoch == EXHAUSTED && self.epoch == ProducerEpoch::ZERO
     }

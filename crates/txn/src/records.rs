@@ -1,5 +1,4 @@
-//! Writes and reads the records of `__transaction_state`. They are listed in
-//! `docs/formats/transactions.md`.
+//! Encodes and decodes `__transaction_state` records. They are described in `docs/formats/transactions.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,10 +14,11 @@ use crate::names::{Outcome, Status, TransactionVersion, TransactionalId};
 use crate::producer::Producer;
 use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
 
-/// The only record id of a key.
+/// The only record type that a key can have.
 const TRANSACTION_LOG: i16 = 0;
 
-/// The record of a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's.
+/// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's transaction
+/// version.
 pub(crate) fn write(
     id: &TransactionalId,
     stage: Option<&Stage>,
@@ -27,7 +27,7 @@ pub(crate) fn write(
     let key = TransactionLogKey { transactional_id: Str::from(id.as_str()) };
     let version = i16::from(TransactionVersion::V1 <= level);
     let value = stage.map(|stage| value(stage, version));
-    let led = "a transactional id and its partitions came in requests, whose lengths are the same";
+    let led = "the transactional id and its partitions came from requests, which have the same length limits";
     Record {
         key: encode_led(TRANSACTION_LOG, &key, 0).expect(led),
         value: value.map(|value| encode_led(version, &value, version).expect(led)),
@@ -62,7 +62,7 @@ fn value(stage: &Stage, version: i16) -> TransactionLogValue {
     value
 }
 
-/// Reads a record; `None` if it is damaged or of a newer Kafka.
+/// Decodes a record; `None` if it is corrupt or was written by a newer Kafka version.
 pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Option<(TransactionalId, Option<Stage>)> {
     let (id, key) = led(key)?;
     if id != TRANSACTION_LOG {

@@ -1,8 +1,7 @@
-//! One shard: the transactional ids of one partition of `__transaction_state`.
+//! A shard: the transactional ids of one `__transaction_state` partition.
 //!
-//! This file checks requests against the phase and passes them to the module that handles them. The
-//! possible changes are the methods of the types in [`crate::transaction`]; [`commit`] writes them
-//! to the log.
+//! This file checks the shard's phase and dispatches each request to the module that handles it. The state transitions
+//! are methods of the types in [`crate::transaction`]; [`commit`] writes them to the log.
 
 mod commit;
 mod end;
@@ -28,7 +27,7 @@ use crate::stats::Stats;
 use crate::transaction::Stage;
 use waiting::WaitingRequests;
 
-/// A transactional id.
+/// The state of one transactional id.
 #[derive(Debug, Default)]
 struct Entry {
     /// The committed state; `None` until the first record is committed.
@@ -38,7 +37,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// The committed state. An error while a change is pending or markers are being written.
+    /// The committed state. Fails while a change is pending or markers are being written.
     fn settled(&self) -> Result<&Stage, TxnError> {
         match &self.stage {
             Some(stage @ (Stage::Idle(_) | Stage::Open(_))) if !self.changing => Ok(stage),
@@ -47,9 +46,9 @@ impl Entry {
     }
 }
 
-/// Result of a request.
+/// The result of handling a request.
 enum Step {
-    /// A response that is sent at once.
+    /// A response that is sent immediately.
     Answer(Response),
     /// A change, and the response to send when it is committed.
     Change(Stage, Response),
@@ -57,13 +56,13 @@ enum Step {
     WantProducerId,
 }
 
-/// A producer id in reserve.
+/// A preallocated producer id.
 #[derive(Debug, Default)]
 struct Spare {
     id: Option<ProducerId>,
-    /// Whether a request needed a producer id and there was none.
+    /// Whether a request needed a producer id and none was available.
     wanted: bool,
-    /// Whether [`Output::WantProducerId`] was returned already.
+    /// Whether [`Output::WantProducerId`] has already been returned.
     asked: bool,
 }
 
@@ -77,11 +76,11 @@ impl Spare {
 /// When the periodic checks are due; `None` if there is nothing to check.
 #[derive(Debug, Default)]
 struct Alarms {
-    /// For transactions that have timed out.
+    /// The next check for timed-out transactions.
     late: Option<MonoTime>,
-    /// For transactional ids that are unused.
+    /// The next check for expired transactional ids.
     unused: Option<MonoTime>,
-    /// For last records of transactions that could not be written.
+    /// The next retry of completion records that failed to append.
     retry: Option<MonoTime>,
 }
 
@@ -100,11 +99,11 @@ pub struct TxnShard {
     replies: VecDeque<(Token, Response)>,
     markers: VecDeque<Markers>,
     spare: Spare,
-    /// Requests that wait for a producer id.
+    /// Requests waiting for a producer id.
     parked: VecDeque<(Token, Request)>,
-    /// Requests that wait for the end of the producer's last transaction.
+    /// Requests waiting for the producer's previous transaction to complete.
     waiting: WaitingRequests,
-    /// Ids whose markers are written, but whose last record could not be.
+    /// Ids whose markers are written, but whose completion record failed to append.
     unfinished: BTreeSet<TransactionalId>,
     alarms: Alarms,
     skipped_records: u64,
@@ -112,7 +111,7 @@ pub struct TxnShard {
 }
 
 impl TxnShard {
-    /// A shard that must be loaded: [`Self::replay`] every record of the partition, then call
+    /// Creates a shard in the loading phase: [`Self::replay`] every record in the partition, then call
     /// [`Self::loaded`].
     pub fn new(config: TxnConfig) -> Self {
         Self {
@@ -134,18 +133,21 @@ impl TxnShard {
         }
     }
 
-    /// Changes the settings; timers that are running keep their times.
+    /// Replaces the configuration; running timers keep their deadlines.
     pub fn set_config(&mut self, config: TxnConfig) {
         self.config = config;
     }
 
-    /// Applies a record from the log. Records that cannot be read (damaged, or of a newer Kafka)
-    /// are counted and skipped.
+    /// Applies a record from the log. Unreadable records (corrupt, or written by a newer Kafka version) are counted and
+    /// skipped.
     ///
     /// # Panics
     /// If the shard is not loading.
     pub fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) {
-        assert!(self.phase == Phase::Loading, "records are replayed before the shard serves");
+        assert!(
+            self.phase == Phase::Loading,
+            "records can be replayed only while the shard is loading"
+        );
         match key.and_then(|key| records::read(key, value)) {
             None => self.skipped_records += 1,
             Some((id, None)) => {
@@ -157,13 +159,13 @@ impl TxnShard {
         }
     }
 
-    /// Starts serving after everything up to `end` was replayed; all of it is committed.
-    /// Transactions that were being ended are completed.
+    /// Starts serving once all records up to `end` have been replayed; they are all committed. Transactions in
+    /// PrepareCommit or PrepareAbort are then completed.
     ///
     /// # Panics
     /// If the shard is not loading.
     pub fn loaded(&mut self, now: Now, end: Offset) {
-        assert!(self.phase == Phase::Loading, "a shard is loaded once");
+        assert!(self.phase == Phase::Loading, "the shard is not loading");
         self.phase = Phase::Active;
         self.high_watermark = end;
         let ids: Vec<_> = self.ids.keys().cloned().collect();
@@ -187,7 +189,8 @@ impl TxnShard {
         match step {
             Ok(Step::Answer(response)) => self.replies.push_back((token, response)),
             Ok(Step::Change(next, response)) => {
-                let id = request.id().expect("only a request about one id changes anything");
+                let id =
+                    request.id().expect("only a request with a transactional id changes state");
                 self.change(id, Some(next), Some((token, response)));
             }
             Ok(Step::WantProducerId) => self.parked.push_back((token, request)),
@@ -201,12 +204,12 @@ impl TxnShard {
         }
     }
 
-    /// The error for a request that cannot be handled yet: retry, or look for another coordinator
-    /// if this one seems to be cut off.
+    /// The error for a request that cannot be handled yet: the client should retry, or rediscover the coordinator if
+    /// this one appears to be partitioned from the cluster.
     fn busy(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {
         let patience = self.config.commit_patience;
         let stage = id.and_then(|id| self.ids.get(id)).and_then(|entry| entry.stage.as_ref());
-        // Its markers have been pending for too long.
+        // Whether the transaction's markers have been pending for too long.
         let unmarked = stage.is_some_and(|stage| {
             matches!(stage, Stage::Ending(ending) if ending.updated.plus(patience) <= now.wall)
         });
@@ -235,7 +238,7 @@ impl TxnShard {
         }
     }
 
-    /// Reports that no producer id is available now: requests that wait for one are told to retry.
+    /// Reports that no producer id is currently available; requests waiting for one fail with a retriable error.
     pub fn no_producer_id(&mut self) {
         self.spare = Spare::default();
         for (token, request) in std::mem::take(&mut self.parked) {
@@ -260,7 +263,7 @@ impl TxnShard {
         ask.then_some(Output::WantProducerId)
     }
 
-    /// Current figures and counters.
+    /// The shard's current statistics.
     pub fn stats(&self) -> Stats {
         let ending = |entry: &&Entry| matches!(entry.stage, Some(Stage::Ending(_)));
         Stats {
@@ -274,9 +277,9 @@ impl TxnShard {
         }
     }
 
-    /// Closes the shard, because another broker takes over or this one stops. All waiting and later
-    /// requests are refused with `NotCoordinator`, and nothing more is appended. Reports of markers
-    /// are ignored; the next coordinator writes the markers again.
+    /// Closes the shard, because another broker is taking over or this broker is shutting down. All waiting and later
+    /// requests are rejected with `NotCoordinator`, and nothing more is appended. Marker completions are ignored; the
+    /// next coordinator writes the markers again.
     pub fn close(&mut self) {
         self.phase = Phase::Closed;
         let refused = |response: Response| response.fail(TxnError::NotCoordinator);
@@ -286,7 +289,7 @@ impl TxnShard {
         self.replies.extend(
             parked.map(|(token, request)| (token, request.refuse(TxnError::NotCoordinator))),
         );
-        // Without ids, late reports of markers and late timers have no effect.
+        // With no ids left, late marker completions and timers have no effect.
         self.ids.clear();
         self.open.clear();
         self.markers.clear();
@@ -295,7 +298,7 @@ impl TxnShard {
         self.alarms = Alarms::default();
     }
 
-    /// Whether requests are served: loaded and not closed.
+    /// Whether the shard serves requests: it is loaded and not closed.
     pub fn is_active(&self) -> bool {
         self.phase == Phase::Active
     }
@@ -308,7 +311,7 @@ impl TxnShard {
     }
 }
 
-/// Checks that id and epoch are the producer's current ones.
+/// Checks that the id and epoch match the current producer.
 fn check(stage: &Stage, (id, epoch): Credentials) -> Result<(), TxnError> {
     let producer = stage.producer();
     if producer.id != id {

@@ -1,6 +1,6 @@
-//! Figures of a shard.
+//! Shard statistics.
 
-/// Current figures and counters.
+/// A shard's current gauges and counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Transactional ids.
@@ -9,11 +9,11 @@ pub struct Stats {
     pub open: usize,
     /// Ids whose transaction is being ended.
     pub ending: usize,
-    /// Those of them whose markers are written, but whose last record could not be written yet.
+    /// Ending ids whose markers are written, but whose completion record has not been appended yet because of an error.
     pub unfinished: usize,
     /// Pending changes.
     pub uncommitted: usize,
-    /// Records of the log that could not be read.
+    /// Log records that could not be decoded.
     pub skipped_records: u64,
     /// Changes whose append failed.
     pub failed_appends: u64,

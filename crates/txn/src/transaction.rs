@@ -1,12 +1,11 @@
 //! The states of a transactional id as types. Each type has only the transitions that Kafka allows.
 //!
-//! A transition does not modify the state: it returns the next one, which takes effect when its
-//! record is committed.
+//! A transition does not modify the state: it returns the next state, which takes effect when its record is committed.
 //!
 //! ```text
 //!   Idle --begin--> Open --end--> Ending --complete--> Idle
 //!    | `-initialise-> Idle |                ^
-//!    `---- end_nothing ----|----------------'   (version 2: a client that does not know where it is aborts)
+//!    `---- end_nothing ----|----------------'   (version 2: abort by a client unsure of the state)
 //! ```
 
 use std::collections::BTreeSet;
@@ -24,16 +23,16 @@ pub struct Transaction<S> {
     pub producer: Producer,
     /// Transaction timeout; see [`NEVER`].
     pub timeout: Duration,
-    /// Level of `transaction.version` that the client of the last change used.
+    /// The `transaction.version` level of the client that made the last change.
     pub version: TransactionVersion,
     /// Time of the last change.
     pub updated: WallTime,
-    /// Data of this state.
+    /// State-specific data.
     pub state: S,
 }
 
-/// Timeout of a transaction with two-phase commit, which only its client ends (KIP-939): the
-/// largest that a record can hold.
+/// The timeout of a two-phase commit transaction, which only its client ends (KIP-939): the largest value that a record
+/// can hold.
 pub const NEVER: Duration = Duration::from_millis(2_147_483_647);
 
 /// No transaction is open.
@@ -47,20 +46,20 @@ pub struct Idle {
 /// A transaction is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Open {
-    /// Partitions added to it.
+    /// The partitions in the transaction.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When it began.
+    /// Start time of the transaction.
     pub started: WallTime,
 }
 
 /// The outcome is decided, and the markers are being written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    /// How it ends.
+    /// Commit or abort.
     pub outcome: Outcome,
     /// Partitions that have not confirmed their marker.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When it began.
+    /// Start time of the transaction.
     pub started: WallTime,
 }
 
@@ -75,7 +74,7 @@ impl<S> Transaction<S> {
     fn to<T>(&self, producer: Producer, updated: WallTime, state: T) -> Transaction<T> {
         // A lower epoch would let a fenced process write again.
         let grows = producer.id != self.producer.id || self.producer.epoch <= producer.epoch;
-        assert!(grows, "the epoch of a producer id only grows");
+        assert!(grows, "the epoch of a producer id must not decrease");
         Transaction { producer, timeout: self.timeout, version: self.version, updated, state }
     }
 }
@@ -92,10 +91,10 @@ impl Transaction<Idle> {
         self.producer.is_exhausted() && expected.is_none_or(|epoch| epoch == self.producer.epoch)
     }
 
-    /// Initialises the producer for a new process, or for a client that continues after an error
-    /// and sends the epoch that it has (KIP-360). `None` if a newer process has taken over.
+    /// Initialises the producer for a new process, or for a client that is recovering from an error and sends its
+    /// current epoch (KIP-360). Returns `None` if a newer process has taken over.
     ///
-    /// `fresh` is the new id if [`Self::needs_id`].
+    /// `fresh` is the new producer id, required if [`Self::needs_id`].
     pub fn initialise(
         &self,
         expected: Option<ProducerEpoch>,
@@ -103,7 +102,10 @@ impl Transaction<Idle> {
         timeout: Duration,
         now: WallTime,
     ) -> Option<Self> {
-        assert!(fresh.is_some() || !self.needs_id(expected), "a new id is given if needed");
+        assert!(
+            fresh.is_some() || !self.needs_id(expected),
+            "a new producer id is required, but none was given"
+        );
         let producer = match (expected, fresh) {
             (_, Some(id)) if self.needs_id(expected) => {
                 self.producer.rotated(id, expected.is_some())
@@ -128,8 +130,8 @@ impl Transaction<Idle> {
         Transaction { version, ..open }
     }
 
-    /// Aborts although no transaction is open: the client does not know whether there was one, and
-    /// gets a new epoch (KIP-890).
+    /// Aborts although no transaction is open: the client does not know whether one had begun, and gets a new epoch
+    /// (KIP-890).
     pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
         let state = Ending { outcome: Outcome::Abort, partitions: BTreeSet::new(), started: now };
         let producer = Producer { next_id, ..self.producer.bumped(true) };
@@ -155,9 +157,8 @@ impl Transaction<Open> {
         self.timeout < NEVER && self.state.started.plus(self.timeout) < now
     }
 
-    /// Commits or aborts for the client. In version 2 the marker has the next epoch already, so
-    /// that late records of the transaction are refused after it; `next_id` is for a producer whose
-    /// epochs are used up.
+    /// Commits or aborts at the client's request. In version 2 the marker already carries the next epoch, so that late
+    /// records of the transaction are rejected; `next_id` is for a producer whose epochs are exhausted.
     pub fn end(
         &self,
         outcome: Outcome,
@@ -203,7 +204,7 @@ impl Transaction<Open> {
 }
 
 impl Transaction<Ending> {
-    /// Completes the end, after all partitions have their marker.
+    /// Completes the transaction, once all partitions have their marker.
     pub fn complete(&self, now: WallTime) -> Transaction<Idle> {
         let Ending { outcome, started, .. } = self.state;
         self.to(self.producer.settled(), now, Idle { last: Some((outcome, started)) })
@@ -242,7 +243,7 @@ impl Stage {
         common!(self, timeout)
     }
 
-    /// Level of `transaction.version` that the client of the last change used.
+    /// The `transaction.version` level of the client that made the last change.
     pub fn version(&self) -> TransactionVersion {
         common!(self, version)
     }
@@ -252,7 +253,7 @@ impl Stage {
         common!(self, updated)
     }
 
-    /// Start of the current transaction, or else of the last one.
+    /// Start time of the current transaction, or else of the previous transaction.
     pub fn started(&self) -> Option<WallTime> {
         match self {
             Self::Idle(idle) => idle.state.last.map(|(_, started)| started),
@@ -270,7 +271,7 @@ impl Stage {
         }
     }
 
-    /// Kafka's name of the state.
+    /// The corresponding Kafka state.
     pub fn status(&self) -> Status {
         match self {
             Self::Idle(idle) => match idle.state.last {

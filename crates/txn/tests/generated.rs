@@ -1,6 +1,6 @@
-//! The generated code against the schema table: every message in every version.
+//! Tests the generated code against the schema table: every message in every version.
 //!
-//! Crate `conformance` compares with the bytes that Kafka writes.
+//! The `conformance` crate compares the encoding with the bytes that Kafka writes.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};

@@ -1,4 +1,4 @@
-//! Where a node listens: `host:port`, several of them separated by commas.
+//! Node addresses: `host:port` and comma-separated lists of them.
 
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -7,31 +7,30 @@ use std::str::FromStr;
 /// A host name or address with a port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct HostPort {
-    /// Host name or address, an IPv6 address without its brackets.
+    /// The host name or IP address. IPv6 addresses are stored without brackets.
     pub host: String,
     /// Port.
     pub port: u16,
 }
 
-/// Error for a text that is not `host:port`.
+/// The string is not a valid `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not an address; write host:port, for instance localhost:9092")]
+#[error("{text:?} is not a valid address; expected host:port, such as localhost:9092")]
 pub struct InvalidAddress {
-    /// The text.
+    /// The invalid input.
     pub text: String,
 }
 
 impl HostPort {
-    /// An address.
+    /// Creates an address.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
     }
 
-    /// Parses a comma-separated list. As in Kafka's clients, blanks around an address and empty
-    /// items are ignored.
+    /// Parses a comma-separated list. As in Kafka's clients, surrounding whitespace and empty items are ignored.
     ///
     /// # Errors
-    /// If an item is not an address, which the error contains; or if there is no item.
+    /// Fails if the list is empty, or with the first item that is not a valid address.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidAddress> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let all = parts.map(str::parse).collect::<Result<Vec<Self>, _>>()?;
@@ -45,8 +44,8 @@ impl HostPort {
 impl FromStr for HostPort {
     type Err = InvalidAddress;
 
-    /// Parses `host:port`, `[v6]:port`, `v6:port` (the last colon precedes the port) and `:port`,
-    /// which is the local host. The prefix of a listener is ignored: `PLAINTEXT://host:port`.
+    /// Parses `host:port`, `[v6]:port`, `v6:port` (the port follows the last colon) or `:port`, which means localhost.
+    /// A listener prefix, as in `PLAINTEXT://host:port`, is ignored.
     fn from_str(text: &str) -> Result<Self, InvalidAddress> {
         let invalid = || InvalidAddress { text: text.to_owned() };
         let bare = text.trim();
@@ -123,7 +122,9 @@ mod tests {
             let error = text.parse::<HostPort>().unwrap_err();
             assert_eq!(
                 error.to_string(),
-                format!("{text:?} is not an address; write host:port, for instance localhost:9092")
+                format!(
+                    "{text:?} is not a valid address; expected host:port, such as localhost:9092"
+                )
             );
         }
     }

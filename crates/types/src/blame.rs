@@ -1,16 +1,15 @@
-//! Whose fault an error is.
+//! Classifies errors by who is responsible for them.
 
-/// The party that must act on an error. It decides who is told: a client of its own mistakes, the operator of everything
-/// else.
+/// The party that must act on an error. This determines who is notified: a client of its own mistakes, and the operator
+/// of everything else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
-    /// The client, or another node, sent something that is refused, and must correct it or ask again; nothing is wrong
-    /// with this node.
+    /// A client or another node sent a request that was rejected, and must correct or retry it. This node is healthy.
     Client,
-    /// The operator must act: make room, restore files or change a setting.
+    /// The operator must act: free disk space, restore files or change a setting.
     Operator,
     /// The disk failed or lost data.
     Disk,
-    /// This program is wrong.
+    /// A bug in Ottla.
     Bug,
 }

@@ -1,5 +1,5 @@
-//! Types that the coordinators of groups and transactions share with the code that runs them: the time, ids of requests
-//! and appends, and errors of appends.
+//! Types shared by the group and transaction coordinators and their runtime: the current time, request and append ids,
+//! and append errors.
 
 use crate::time::{MonoTime, WallTime};
 
@@ -12,29 +12,29 @@ pub struct Now {
     pub wall: WallTime,
 }
 
-/// Id of a waiting request. The caller chooses it, and gets it back with the response.
+/// Identifies a pending request. The caller chooses it and receives it back with the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// Id of an append that a coordinator has requested, in ascending order.
+/// Identifies an append requested by a coordinator. Ids are assigned in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendId(pub u64);
 
-/// Why an append to the log failed.
+/// The reason an append to the log failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendFailure {
-    /// The partition is missing, has too few replicas in sync, or was too slow.
+    /// The partition is missing or has too few in-sync replicas, or the append timed out.
     Unavailable,
-    /// This broker does not lead the partition any more, or its disk failed.
+    /// This broker is no longer the partition's leader, or its disk failed.
     NotLeader,
     /// The records are larger than the topic allows.
     TooLarge,
-    /// A newer incarnation of the transaction's producer has written.
+    /// The producer was fenced by a write with a newer producer epoch.
     ProducerFenced,
-    /// A newer coordinator has ended a transaction of the producer.
+    /// A newer transaction coordinator has already ended one of the producer's transactions.
     CoordinatorFenced,
-    /// The transaction is not open here.
+    /// The transaction is not open on this partition.
     NoTransaction,
-    /// Anything else.
+    /// Any other failure.
     Other,
 }

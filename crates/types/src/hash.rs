@@ -1,4 +1,4 @@
-//! The two hashes by which Kafka's clients and coordinators choose partitions.
+//! The two hash functions that Kafka's clients and coordinators use to choose partitions.
 
 /// MurmurHash2 as Kafka's Java producer computes it over a record key; the partition is
 /// `(hash & i32::MAX) % partitions`.
@@ -9,7 +9,7 @@ pub fn murmur2(data: &[u8]) -> i32 {
     let mut hash = SEED ^ len;
     let mut chunks = data.chunks_exact(4);
     for chunk in &mut chunks {
-        // Kafka reads the four bytes lowest first.
+        // Kafka reads each four-byte chunk as little-endian.
         let mut word = chunk.iter().rev().fold(0_u32, |word, &byte| word << 8 | u32::from(byte));
         word = word.wrapping_mul(M);
         word ^= word >> 24;
@@ -25,8 +25,8 @@ pub fn murmur2(data: &[u8]) -> i32 {
     (hash ^ hash >> 15).cast_signed()
 }
 
-/// Java's `String.hashCode`. Kafka makes the coordinator partition of a group or transactional id
-/// from its absolute value (0 for the smallest number), not from its lower 31 bits.
+/// Java's `String.hashCode`. Kafka derives the coordinator partition of a group id or transactional id from the hash's
+/// absolute value (0 for `i32::MIN`), not from its lower 31 bits.
 pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
 }

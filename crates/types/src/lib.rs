@@ -1,11 +1,10 @@
-//! Newtypes for the numbers Kafka names, its error codes, and the two clocks.
+//! Newtypes for Kafka's offsets, epochs and ids, its error codes, and the two clocks.
 //!
-//! A number that Kafka names has a type here, so that an offset is never mistaken for an epoch.
-//! Kafka's negative sentinels become `None` at the edge: `from_wire` reads a raw value and
-//! `to_wire` writes it back. Time comes in two kinds that do not mix: [`MonoTime`] for waiting,
-//! [`WallTime`] for timestamps.
+//! Each numeric Kafka concept has its own type, so that an offset is never mistaken for an epoch. Kafka's negative
+//! sentinels become `None` at the protocol boundary: `from_wire` reads a raw value and `to_wire` writes it back. There
+//! are two distinct time types: [`MonoTime`] for timeouts and [`WallTime`] for timestamps.
 //!
-//! The crate has no messages, reads no clock and does no IO.
+//! The crate defines no protocol messages, reads no clock and does no I/O.
 
 #![doc = include_str!("../README.md")]
 

@@ -1,4 +1,4 @@
-//! Numbers that Kafka names; each is non-negative, and a negative wire value is "none".
+//! Newtypes for Kafka's offsets, epochs and ids. Each is non-negative; a negative wire value means "none".
 
 macro_rules! wire_number {
     ($(#[$doc:meta])* $name:ident, $repr:ty, $wire:ty) => {
@@ -20,7 +20,7 @@ macro_rules! wire_number {
             /// # Panics
             /// If the value does not fit; values that were read from the wire always do.
             pub fn to_wire(self) -> $wire {
-                <$wire>::try_from(self.0).expect("fits the wire type")
+                <$wire>::try_from(self.0).expect("the value fits in the wire type")
             }
 
             /// The wire value of an optional number: -1 for `None`.
@@ -42,40 +42,39 @@ wire_number! {
     Offset, u64, i64
 }
 wire_number! {
-    /// Counts the leaders that a partition (or the metadata quorum) has had (KIP-101).
+    /// The leader epoch of a partition or the metadata quorum, incremented on each leader change (KIP-101).
     LeaderEpoch, u32, i32
 }
 wire_number! {
-    /// Number of a node: `node.id`.
+    /// A node id (`node.id`).
     NodeId, u32, i32
 }
 wire_number! {
-    /// Identity of an idempotent producer (KIP-98).
+    /// The id of an idempotent producer (KIP-98).
     ProducerId, u64, i64
 }
 wire_number! {
-    /// Incarnation of a producer id; a higher one fences the lower.
+    /// The epoch of a producer id; a higher epoch fences lower ones.
     ProducerEpoch, u16, i16
 }
 wire_number! {
-    /// Position of a record in what one producer sends to one partition; wraps to 0 after
-    /// `i32::MAX`.
+    /// A record's sequence number for one producer and partition; wraps to 0 after `i32::MAX`.
     Sequence, u32, i32
 }
 wire_number! {
-    /// Number of a partition in its topic, from 0.
+    /// The index of a partition in its topic, from 0.
     PartitionIndex, u32, i32
 }
 wire_number! {
-    /// Counts the changes of a partition's registration (KIP-497).
+    /// The partition epoch, incremented on each change to a partition's registration (KIP-497).
     PartitionEpoch, u32, i32
 }
 wire_number! {
-    /// Offset in the metadata log at which a broker registered.
+    /// The broker epoch: the metadata log offset at which a broker registered.
     BrokerEpoch, u64, i64
 }
 wire_number! {
-    /// Counts the rebalances of a classic group.
+    /// The generation of a classic group, incremented on each rebalance.
     Generation, u32, i32
 }
 
@@ -95,7 +94,7 @@ impl Offset {
         Self(self.0.checked_add(records).expect("offset overflow"))
     }
 
-    /// Records from `earlier` (inclusive) up to this offset (exclusive); 0 if that is negative.
+    /// The number of records from `earlier` (inclusive) to this offset (exclusive), or 0 if `earlier` is greater.
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -118,8 +117,8 @@ impl PartitionEpoch {
 }
 
 impl Generation {
-    /// The generation after the next rebalance; wraps to 1 after `i32::MAX`, as Kafka's does not
-    /// use 0 for a joined group.
+    /// The generation after the next rebalance. Wraps to 1 after `i32::MAX`, because Kafka never uses 0 for a group
+    /// that has been joined.
     #[must_use]
     pub fn next(self) -> Self {
         if self.0 >= i32::MAX.unsigned_abs() { Self(1) } else { Self(self.0 + 1) }

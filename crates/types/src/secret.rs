@@ -1,19 +1,17 @@
-//! Texts that must not be shown.
+//! Sensitive strings that must never be displayed.
 
 use std::fmt;
 
 use zeroize::Zeroize as _;
 
-/// A password, a key or a token. It is hidden in debug output, and its memory is cleared when it is
-/// dropped.
+/// A password, key or token. It is hidden in debug output, and its memory is zeroed on drop.
 ///
-/// The comparison is for noticing changes, not for checking what a client sends: it takes longer the
-/// more characters agree.
+/// Equality is meant for detecting changes, not for verifying client credentials: the comparison is not constant-time.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The text.
+    /// The secret value.
     pub fn expose(&self) -> &str {
         &self.0
     }

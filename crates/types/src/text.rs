@@ -1,7 +1,7 @@
-//! Unvalidated names that clients send, each with its own type.
+//! Newtypes for the unvalidated names that clients send.
 
-/// Defines types for texts that Kafka does not validate, so that they cannot be confused. They are
-/// cheap to clone, and can be looked up by `&str`.
+/// Defines string newtypes for names that Kafka does not validate, so that they cannot be confused with each other.
+/// They are cheap to clone and can be looked up by `&str`.
 #[macro_export]
 macro_rules! text_names {
     ($($(#[$doc:meta])* $name:ident)*) => { $(
@@ -10,7 +10,7 @@ macro_rules! text_names {
         pub struct $name(::std::sync::Arc<str>);
 
         impl $name {
-            /// The text.
+            /// The name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -42,7 +42,7 @@ macro_rules! text_names {
             }
         }
 
-        // Hash and Eq of an `Arc<str>` are those of the `str`.
+        // `Arc<str>` has the same `Hash` and `Eq` as `str`.
         impl ::std::borrow::Borrow<str> for $name {
             fn borrow(&self) -> &str {
                 &self.0

@@ -1,46 +1,46 @@
-//! Two clocks that do not mix: a monotonic one for waiting, a wall clock for timestamps.
+//! Two distinct clocks: a monotonic clock for timeouts and a wall clock for timestamps.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A moment on a clock that never goes back, in nanoseconds since an arbitrary start.
+/// An instant on a monotonic clock, in nanoseconds since an arbitrary origin.
 ///
-/// Created from `Instant` by the code around the state machines, and from constants in tests.
+/// The code that drives the state machines creates it from `Instant`; tests create it from constants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonoTime(u64);
 
 impl MonoTime {
-    /// The arbitrary start.
+    /// The arbitrary origin.
     pub const ZERO: Self = Self(0);
 
-    /// The moment `nanos` nanoseconds after the start.
+    /// The instant `nanos` nanoseconds after the origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// The moment `millis` milliseconds after the start.
+    /// The instant `millis` milliseconds after the origin.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// Nanoseconds since the start.
+    /// Nanoseconds since the origin.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// Whole milliseconds since the start.
+    /// Whole milliseconds since the origin.
     pub const fn as_millis(self) -> u64 {
         self.0 / 1_000_000
     }
 
-    /// The moment `wait` later; stays at the end of time if that is too far.
+    /// Adds `duration`, saturating on overflow.
     #[must_use]
     pub fn after(self, wait: Duration) -> Self {
         let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 
-    /// Time from `earlier` to this moment; zero if `earlier` is later.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -52,36 +52,36 @@ impl fmt::Display for MonoTime {
     }
 }
 
-/// A moment on the wall clock: milliseconds since 1970-01-01T00:00:00Z.
+/// A wall-clock time, in milliseconds since 1970-01-01T00:00:00Z.
 ///
-/// It may jump, so it is not used for timeouts.
+/// The wall clock may jump, so it is not used for timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallTime(i64);
 
 impl WallTime {
-    /// From milliseconds since the epoch of 1970.
+    /// Creates a time from milliseconds since the Unix epoch.
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis)
     }
 
-    /// Milliseconds since the epoch of 1970.
+    /// Milliseconds since the Unix epoch.
     pub const fn as_millis(self) -> i64 {
         self.0
     }
 
-    /// The moment `wait` later.
+    /// Adds `duration`, saturating on overflow.
     #[must_use]
     pub fn plus(self, wait: Duration) -> Self {
         Self(self.0.saturating_add(millis(wait)))
     }
 
-    /// The moment `wait` earlier.
+    /// Subtracts `duration`, saturating on overflow.
     #[must_use]
     pub fn minus(self, wait: Duration) -> Self {
         Self(self.0.saturating_sub(millis(wait)))
     }
 
-    /// As a record timestamp.
+    /// Converts to a record timestamp.
     pub const fn timestamp(self) -> Timestamp {
         Timestamp(self.0)
     }
@@ -91,9 +91,9 @@ fn millis(wait: Duration) -> i64 {
     i64::try_from(wait.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Timestamp of a record: milliseconds since 1970, or [`Timestamp::NONE`].
+/// A record timestamp: milliseconds since the Unix epoch, or [`Timestamp::NONE`].
 ///
-/// Clients may set anything, so it is not a [`WallTime`].
+/// Clients may set any value, so it is a separate type from [`WallTime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 

@@ -7,26 +7,25 @@ use std::sync::Arc;
 
 use crate::PartitionIndex;
 
-/// Longest topic name, in bytes; a directory is named after it.
+/// The maximum length of a topic name in bytes, limited because it is part of a directory name.
 pub const MAX_TOPIC_NAME_LEN: usize = 249;
 
-/// Name of a topic that obeys Kafka's rule: 1 to 249 characters of `a-z A-Z 0-9 . _ -`, and
-/// neither `.` nor `..`. Cloning is cheap.
+/// A valid topic name: 1 to 249 characters from `a-z A-Z 0-9 . _ -`, and neither `.` nor `..`. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
-/// Why a text is not a valid topic name.
+/// The reason a string is not a valid topic name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidTopicName {
-    /// The empty text.
+    /// The name is empty.
     #[error("topic name is empty")]
     Empty,
-    /// `.` and `..` mean directories.
+    /// The name is `.` or `..`, which refer to directories.
     #[error("topic name is '.' or '..'")]
     Dots,
     /// Longer than [`MAX_TOPIC_NAME_LEN`].
-    #[error("topic name has {0} characters, {max} are allowed", max = MAX_TOPIC_NAME_LEN)]
+    #[error("topic name has {0} characters, but at most {max} are allowed", max = MAX_TOPIC_NAME_LEN)]
     TooLong(usize),
     /// A character outside the allowed set.
     #[error("topic name has a character other than ASCII alphanumerics, '.', '_' and '-'")]
@@ -34,7 +33,7 @@ pub enum InvalidTopicName {
 }
 
 impl InvalidTopicName {
-    /// The error message of Kafka's brokers and tools for this name.
+    /// The error message that Kafka's brokers and tools report for this name.
     pub fn message(&self, name: &str) -> String {
         let why = match self {
             Self::Empty => "the empty string is not allowed".to_owned(),
@@ -52,7 +51,7 @@ impl InvalidTopicName {
 }
 
 impl TopicName {
-    /// Checks Kafka's rule and copies the name.
+    /// Validates `name` against Kafka's rules and copies it.
     pub fn parse(name: &str) -> Result<Self, InvalidTopicName> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         match name {
@@ -64,13 +63,13 @@ impl TopicName {
         }
     }
 
-    /// The text.
+    /// The name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether two names would share a metric name: Kafka treats `.` and `_` as equal there and
-    /// refuses the second topic.
+    /// Whether two names would share a metric name: Kafka treats `.` and `_` as equal there and rejects the second
+    /// topic.
     pub fn collides_with(&self, other: &str) -> bool {
         let same = |byte: u8| if byte == b'.' { b'_' } else { byte };
         self.0.bytes().map(same).eq(other.bytes().map(same))
@@ -108,17 +107,17 @@ impl fmt::Debug for TopicName {
 pub struct TopicPartition {
     /// The topic.
     pub topic: TopicName,
-    /// The partition's number.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
 impl TopicPartition {
-    /// Joins topic and partition.
+    /// Creates a topic-partition.
     pub fn new(topic: TopicName, partition: PartitionIndex) -> Self {
         Self { topic, partition }
     }
 
-    /// Reads a directory name, `topic-0`.
+    /// Parses a partition directory name, such as `topic-0`.
     pub fn parse(name: &str) -> Option<Self> {
         let (topic, partition) = name.rsplit_once('-')?;
         if partition.is_empty() || !partition.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -1,4 +1,4 @@
-//! Kafka's uuids: 16 bytes, written in base64 without padding.
+//! Kafka's UUIDs: 16 bytes, formatted as Base64 without padding.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,9 +7,9 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
-/// The text is not a uuid.
+/// The string is not a valid UUID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a uuid of 22 characters of URL-safe base64")]
+#[error("not a valid UUID: expected 22 characters of URL-safe Base64")]
 pub struct ParseUuidError;
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -21,7 +21,7 @@ impl Uuid {
     /// `(0, 1)`: the id of `__cluster_metadata`.
     pub const ONE: Self = Self::from_parts(0, 1);
 
-    /// From the two halves, the more significant first.
+    /// Creates a UUID from its most and least significant 64 bits.
     pub const fn from_parts(most: u64, least: u64) -> Self {
         Self(((most as u128) << 64 | least as u128).to_be_bytes())
     }
@@ -36,15 +36,15 @@ impl Uuid {
         self == Self::ZERO
     }
 
-    /// Whether Kafka reserves the value: the first hundred numbers mean something special, and a
-    /// text must not start with a dash. No random id may be reserved.
+    /// Whether the value is one of the first 100, which Kafka reserves for special meanings. Random ids must not use
+    /// them.
     pub fn is_reserved(self) -> bool {
         u128::from_be_bytes(self.0) < 100
     }
 
-    /// Makes a random (version 4) uuid from 16 random bytes; `None` if the value is reserved or its text
-    /// starts with a dash, which tools would parse as an option. As in Kafka, try again with other bytes
-    /// then.
+    /// Creates a random (version 4) UUID from 16 random bytes. Returns `None` if the value is reserved or its string
+    /// form starts with a dash, which tools would parse as an option; as in Kafka, the caller then retries with new
+    /// bytes.
     pub fn from_random(mut bytes: [u8; 16]) -> Option<Self> {
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
@@ -59,7 +59,7 @@ impl fmt::Display for Uuid {
         let value = u128::from_be_bytes(self.0);
         let mut text = [0_u8; 22];
         for (at, slot) in text.iter_mut().enumerate() {
-            // 21 characters of six bits; the last carries the remaining two and four zero bits.
+            // The first 21 characters hold six bits each; the last holds the remaining two bits and four zero bits.
             let sextet = if at < 21 { value >> (122 - 6 * at) & 63 } else { (value & 3) << 4 };
             let index = usize::try_from(sextet).unwrap_or_default();
             *slot = ALPHABET.get(index).copied().unwrap_or_default();
@@ -117,11 +117,11 @@ id! {
     TopicId
 }
 id! {
-    /// Identity of a log directory (KIP-858).
+    /// The id of a log directory (KIP-858).
     DirectoryId
 }
 id! {
-    /// Identity of one run of a broker process.
+    /// Identifies one run of a broker process.
     IncarnationId
 }
 

@@ -1,7 +1,7 @@
-//! `cargo xtask bench log`: the log crate alone, beside raw file calls, two embeddable stores and Kafka's cleaner.
+//! `cargo xtask bench log`: compares the log crate with raw file I/O, two embedded stores and Kafka's log cleaner.
 //!
-//! The measurements are in `benches/benches/log_alone`; this runs them, lets Kafka compact the same records (see
-//! [`cleaner`]), compares the medians with the goals, and writes raw data, table and plots to benches/runs.
+//! The benchmarks are in `benches/benches/log_alone`. This module runs them, has Kafka compact the same records (see
+//! [`cleaner`]), checks the medians against the goals, and writes the raw data, a table and plots to benches/runs.
 
 mod cleaner;
 mod plot;
@@ -16,28 +16,28 @@ use super::report::median;
 use crate::process;
 use crate::workspace::Workspace;
 
-/// How much to measure.
+/// Options of `cargo xtask bench log`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Rounds; the table shows medians.
+    /// Number of rounds; the table shows the medians.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
-    /// A folder on the disk to measure; without it, one in the target folder.
+    /// A directory on the disk to benchmark; defaults to a subdirectory of the target directory.
     #[arg(long)]
     folder: Option<PathBuf>,
-    /// Only measurements with this in their name: append, commit, sharing, read, recovery, compaction, opening.
+    /// Run only benchmarks whose name contains this: append, commit, sharing, read, recovery, compaction, opening.
     #[arg(long, default_value = "")]
     only: String,
-    /// Measure 1/32 of the data, without Kafka and without a report: only to check that the benchmark works.
+    /// Run a smoke test: 1/32 of the data, without Kafka and without a report.
     #[arg(long)]
     short: bool,
 }
 
-/// The goal for one figure.
+/// The performance goal for one result.
 struct Goal {
     workload: &'static str,
     contestant: &'static str,
-    /// The contestant whose figure the bound is relative to.
+    /// The contestant whose result the bound is relative to.
     beside: Option<&'static str>,
     bound: Bound,
 }
@@ -77,7 +77,7 @@ impl Goal {
     }
 }
 
-/// Measures, prints the table and writes the report.
+/// Runs the benchmarks, prints the table and writes the report.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let folder = arguments.folder.clone().unwrap_or_else(|| workspace.target.join("bench-log"));
     std::fs::create_dir_all(&folder)?;
@@ -91,7 +91,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         process::output(&mut command)
     };
     let mut runs = Vec::new();
-    // First, because this part needs Java and Kafka, which may be missing.
+    // This part runs first because it needs Java and Kafka, which may be missing.
     if !arguments.short && "compaction".contains(&arguments.only) {
         let keyed = folder.join("keyed");
         measure(&["--keyed", keyed.to_str().context("path")?])?;
@@ -104,7 +104,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     for line in told.lines() {
         runs.push(serde_json::from_str(line).with_context(|| line.to_string())?);
     }
-    ensure!(!runs.is_empty(), "no measurement has `{}` in its name", arguments.only);
+    ensure!(!runs.is_empty(), "no benchmark name contains `{}`", arguments.only);
     let rows = rows(&runs);
     let table = format!("{}\n{}", table(&rows), goals(&rows));
     println!("{table}");
@@ -117,7 +117,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// The median of one contestant's figures of one workload.
+/// The median result of one contestant on one workload.
 struct Row {
     workload: String,
     contestant: String,

@@ -1,7 +1,7 @@
-//! `cargo xtask bench overload`: three times the load that a node can take, with the memory of a small machine, and
-//! connections that make no progress.
+//! `cargo xtask bench overload`: drives a node with little memory at three times its capacity, and with stalled
+//! connections.
 //!
-//! The client and its phases are `benches/src/bin/load/overload.rs`.
+//! The client and its phases are in `benches/src/bin/load/overload.rs`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,29 +18,31 @@ use super::load::Load;
 use crate::process;
 use crate::workspace::Workspace;
 
-/// How much to measure.
+/// Options of `cargo xtask bench overload`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Seconds of overload.
+    /// Duration of the overload phase, in seconds.
     #[arg(long, default_value_t = 600)]
     seconds: u32,
-    /// Memory of the node, in MiB.
+    /// The node's memory limit, in MiB.
     #[arg(long, default_value_t = 512)]
     memory: u64,
 }
 
-/// Runs it, writes the raw data and prints the table.
+/// Runs the benchmark, writes the raw data and prints the table.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     compare::use_release_binary(workspace)?;
     let client = Load::build(workspace, "overload")?;
     let options = NodeOptions::default().with("log.retention.check.interval.ms", "1000");
     let mut node = Node::prepare(options)?;
     node.format(Kind::Ottla)?;
-    // The node reads its memory limit when it starts, so the control group must exist before.
+    // The node reads its memory limit at startup, so the cgroup must exist by then.
     let group = Group::make(arguments.memory << 20);
     match &group {
         Ok(group) => group.take_in(std::process::id())?,
-        Err(why) => eprintln!("no limit on memory can be set here ({why}); it is only watched"),
+        Err(why) => {
+            eprintln!("failed to set a memory limit ({why}); memory usage is only monitored")
+        }
     }
     let started = node.start_as(Kind::Ottla);
     if let Ok(group) = &group {
@@ -56,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let run = client.ask(&[node.bootstrap(), &seconds]);
     let peak = watch.stop()?;
     let mut run = run.with_context(|| node.tail())?;
-    ensure!(node.process()?.ended().is_none(), "the node has ended\n{}", node.tail());
+    ensure!(node.process()?.ended().is_none(), "the node exited\n{}", node.tail());
     node.stop()?;
     run["memory_limit_bytes"] = json!(group.is_ok().then_some(arguments.memory << 20));
     run["peak_resident_bytes"] = json!(peak.resident);
@@ -67,7 +69,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     compare::save(workspace, "overload", vec![run], &table).map(|_| ())
 }
 
-/// Limits retention, because the records that are read back at the end must fit the disk.
+/// Limits retention, because the records that are read back at the end must fit on the disk.
 fn keep_little(node: &Node, topic: &str) -> Result<()> {
     let mut command = Command::new(ottla_testkit::ottla_binary()?);
     command.args(["config", "alter", "topic", topic, "--brokers", node.bootstrap()]);
@@ -78,7 +80,7 @@ fn keep_little(node: &Node, topic: &str) -> Result<()> {
     process::output(&mut command).map(|_| ())
 }
 
-/// A control group with a memory limit, which is removed on drop.
+/// A cgroup with a memory limit. It is removed on drop.
 struct Group {
     folder: PathBuf,
     around: PathBuf,
@@ -91,7 +93,7 @@ impl Group {
         let (around, file) = versions
             .into_iter()
             .find(|(around, _)| Path::new(around).join("cgroup.procs").exists())
-            .context("there are no control groups")?;
+            .context("cgroups are not available")?;
         let around = PathBuf::from(around);
         let folder = around.join(format!("ottla-bench-{}", std::process::id()));
         std::fs::create_dir(&folder)?;
@@ -111,12 +113,12 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // The group can be removed only when its processes have ended.
+        // A cgroup can only be removed after its processes have exited.
         std::fs::remove_dir(&self.folder).ok();
     }
 }
 
-/// Measures the memory and the open files of a process until it is stopped.
+/// Samples a process's resident memory and open files until stopped.
 struct Watch {
     done: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Peak>,
@@ -148,7 +150,7 @@ impl Watch {
 
     fn stop(self) -> Result<Peak> {
         self.done.store(true, Ordering::Release);
-        self.thread.join().ok().context("the watch panicked")
+        self.thread.join().ok().context("the monitor thread panicked")
     }
 }
 
@@ -156,11 +158,11 @@ fn table(run: &Value) -> String {
     let mut text =
         format!("{:<34}{:>12}{:>12}{:>12}{:>12}\n", "microseconds", "p50", "p99", "p99.9", "max");
     for (what, phase) in [
-        ("nothing else", "quiet"),
+        ("idle", "quiet"),
         ("at capacity", "capacity_probe"),
-        ("beside 2,000 that never get on", "stalled"),
-        ("at three times that", "overload_probe"),
-        ("after it", "after"),
+        ("with 2,000 stalled connections", "stalled"),
+        ("at three times capacity", "overload_probe"),
+        ("after the overload", "after"),
     ] {
         text.push_str(&format!("{what:<34}"));
         for figure in ["p50", "p99", "p999", "max"] {
@@ -171,7 +173,7 @@ fn table(run: &Value) -> String {
     let rates = |phase: &str| {
         let rate = |kind: &str| run[phase][kind].as_f64().unwrap_or(f64::NAN);
         format!(
-            "{:.0} small and {:.0} large requests a second",
+            "{:.0} small and {:.0} large requests per second",
             rate("small_per_second"),
             rate("large_per_second")
         )
@@ -182,16 +184,16 @@ fn table(run: &Value) -> String {
     let lines = [
         format!("capacity: {}", rates("capacity")),
         format!(
-            "taken of three times that for {} s: {}",
+            "throughput during {} s of overload: {}",
             run["overload_seconds"],
             rates("overload")
         ),
         format!(
-            "p99 at most {} us again after {} s",
+            "p99 back to at most {} us after {} s",
             run["back_bound_us"], run["back_after_seconds"]
         ),
         format!(
-            "memory: {} limit, at most {} resident; at most {} files",
+            "memory: {} limit, peak {} resident; peak {} open files",
             megabytes("memory_limit_bytes"),
             megabytes("peak_resident_bytes"),
             run["peak_files"]
@@ -224,6 +226,6 @@ mod tests {
             let figures = line.split_whitespace().rev().take(4).collect::<Vec<_>>();
             assert_eq!(figures, ["4", "3", "2", p50.to_string().as_str()], "{line}");
         }
-        assert!(table.contains("no limit, at most 7 MB resident"), "{table}");
+        assert!(table.contains("no limit, peak 7 MB resident"), "{table}");
     }
 }

@@ -1,7 +1,7 @@
-//! Writes the Rust of one message: structs, defaults, one decoder and one encoder each.
+//! Generates the Rust code for one message: its structs, each with defaults, a decoder and an encoder.
 //!
-//! Encoding is generic over the sink, so the same function counts and writes. Output is not
-//! formatted; rustfmt does that.
+//! Encoding is generic over the sink, so the same function computes the size and writes the bytes. The output is left
+//! to rustfmt to format.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use ottla_schema::{Field, Message, Struct, Type, Versions};
 
 use super::rust::{default_value, derives_default, differs, doc, min_size, primitive, rust_type};
 
-/// Returns the file of one message.
+/// Returns the source of one message's module.
 pub(crate) fn module(message: &Message) -> String {
     let mut out = String::new();
     let key = message.key.map(|key| format!("key {key}, ")).unwrap_or_default();
@@ -28,7 +28,7 @@ pub(crate) fn module(message: &Message) -> String {
 
 fn imports(body: &str) -> String {
     let mut out = String::new();
-    // A sentence about a field may begin with the name of a type.
+    // Doc comments are skipped, because a field description may contain a type name.
     let body: String = body.split_inclusive('\n').filter(|line| !line.starts_with("///")).collect();
     let uses = |name: &str| {
         body.split(|c: char| !c.is_alphanumeric() && c != ':').any(|word| word == name)
@@ -246,7 +246,7 @@ fn tagged_writer(message: &Message, field: &Field) -> String {
     )
 }
 
-/// Expression that reads a field.
+/// Returns the expression that reads a field.
 fn read_field(message: &Message, field: &Field) -> String {
     let name = &field.name;
     let nullable = field.nullable.within(message.versions);
@@ -316,7 +316,7 @@ fn element_reader(message: &Message, element: &Type, name: &str) -> String {
     }
 }
 
-/// Statement that writes a field.
+/// Returns the statement that writes a field.
 fn write_field(message: &Message, field: &Field, place: &str) -> String {
     let nullable = field.nullable.within(message.versions);
     if nullable.is_empty() {
@@ -350,7 +350,7 @@ fn write_value(message: &Message, ty: &Type, name: &str, place: &str, by_ref: bo
              s.put_records({borrow});\n"
         ),
         Type::Plain("uuid") => format!("s.put(&{place}.0);\n"),
-        // The writer of a response collects its error codes, for metrics.
+        // The response writer collects error codes for metrics.
         Type::Plain("int16") if name == "ErrorCode" && message.kind == "response" => {
             format!("s.put_error_code({copy});\n")
         }
@@ -418,7 +418,7 @@ fn element_writer(message: &Message, element: &Type, name: &str) -> String {
     }
 }
 
-/// Puts a statement under the condition that selects its versions.
+/// Wraps a statement in a check for `versions`.
 fn guarded(message: &Message, versions: Versions, statement: &str) -> String {
     let versions = versions.within(message.versions);
     if versions.is_empty() {
@@ -430,7 +430,7 @@ fn guarded(message: &Message, versions: Versions, statement: &str) -> String {
     }
 }
 
-/// Condition that a version in `outer` is in `versions`; none if it always is.
+/// Returns the condition under which a version in `outer` is also in `versions`, or `None` if that always holds.
 fn condition(versions: Versions, outer: Versions) -> Option<String> {
     let versions = versions.within(outer);
     if versions.is_empty() {
@@ -467,7 +467,7 @@ fn flexible_range(message: &Message) -> Versions {
     message.flexible.within(message.versions)
 }
 
-/// Expression for "this version is flexible".
+/// Returns the expression that tests whether the version is flexible.
 fn flexible(message: &Message) -> String {
     let range = flexible_range(message);
     if range.is_empty() {
@@ -476,8 +476,8 @@ fn flexible(message: &Message) -> String {
     condition(range, message.versions).unwrap_or_else(|| "true".to_owned())
 }
 
-/// Does the same as [`flexible`], for one field: some fields always keep the classic form. The client id of a request
-/// header is one, because a broker reads it before it knows whether it supports the version.
+/// Like [`flexible`], but for one field, since some fields never use the flexible encoding. An example is the request
+/// header's client id, which a broker reads before it knows whether it supports the version.
 fn field_flexible(message: &Message, name: &str) -> String {
     let fields = message.structs.iter().flat_map(|inner| &inner.fields);
     if fields.into_iter().any(|field| field.name == name && field.classic) {

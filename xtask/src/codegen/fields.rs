@@ -1,4 +1,4 @@
-//! What fields mean, from the tables `crates/*/schemas/fields.txt`.
+//! Field descriptions, from the tables in `crates/*/schemas/fields.txt`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ const TABLES: [&str; 6] = [
 
 static MEANINGS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| lines().collect());
 
-/// The sentence about a field of this struct, or about every field of its name.
+/// Returns the description of this struct's field, falling back to the one for all fields with that name.
 pub(super) fn meaning(inner: &str, field: &str) -> Option<&'static str> {
     let exact = MEANINGS.get(&*format!("{inner}.{field}"));
     exact.or_else(|| MEANINGS.get(field)).copied()
@@ -39,8 +39,8 @@ mod tests {
         let names: std::collections::BTreeSet<&str> =
             code.split(|c: char| !c.is_alphanumeric()).collect();
         for (key, meaning) in lines() {
-            assert!(key.split('.').all(|name| names.contains(name)), "no schema has {key}");
-            assert!(meaning.ends_with('.'), "{key} is no sentence");
+            assert!(key.split('.').all(|name| names.contains(name)), "no schema defines {key}");
+            assert!(meaning.ends_with('.'), "the description of {key} does not end with a period");
         }
         assert_eq!(lines().count(), MEANINGS.len(), "a field is described twice");
     }

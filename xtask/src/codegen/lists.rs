@@ -1,10 +1,10 @@
-//! Lists over all messages of a table: the API keys, the metadata records, the coordinator records.
+//! Generates the enumerations of all messages in a table: API keys, metadata records and coordinator records.
 
 use std::fmt::Write as _;
 
 use ottla_schema::{Message, rust_name};
 
-/// Returns the name of a module and its text.
+/// A generator that returns a module's name and source.
 pub(crate) type List = fn(&[Message]) -> (&'static str, String);
 
 /// Returns a macro that passes the names of all messages to another macro.
@@ -16,7 +16,7 @@ pub(crate) fn for_each_message(messages: &[Message]) -> String {
     )
 }
 
-/// The enum of API keys.
+/// Generates the enum of API keys.
 pub(crate) fn api_keys(messages: &[Message]) -> (&'static str, String) {
     let mut requests: Vec<&Message> =
         messages.iter().filter(|message| message.kind == "request").collect();
@@ -152,7 +152,7 @@ impl std::fmt::Display for ApiKey {
 }
 "#;
 
-/// The enum of metadata records.
+/// Generates the enum of metadata records.
 pub(crate) fn metadata_records(messages: &[Message]) -> (&'static str, String) {
     let mut sorted: Vec<&Message> = messages.iter().collect();
     sorted.sort_by_key(|message| message.key);
@@ -163,7 +163,7 @@ pub(crate) fn metadata_records(messages: &[Message]) -> (&'static str, String) {
     ("metadata_record", record_enum("MetadataRecord", "metadata record", &rows))
 }
 
-/// The enums of coordinator keys and values.
+/// Generates the enums of coordinator keys and values.
 pub(crate) fn coordinator_records(messages: &[Message]) -> (&'static str, String) {
     let rows = |kind: &str| -> Vec<(String, i16)> {
         let mut rows: Vec<_> = messages

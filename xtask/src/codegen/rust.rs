@@ -1,10 +1,10 @@
-//! How a field of a schema looks in Rust: its type, name, default and documentation.
+//! Maps a schema field to its Rust type, name, default and documentation.
 
 use std::fmt::Write as _;
 
 use ottla_schema::{Field, Message, Struct, Type, Versions};
 
-/// Expression for "the field differs from its default".
+/// Returns the expression that tests whether the field differs from its default.
 pub(super) fn differs(field: &Field, place: &str) -> String {
     let nullable = !field.nullable.is_empty();
     let default = field.default.as_deref();
@@ -67,7 +67,7 @@ pub(super) fn number(default: Option<&str>) -> String {
     }
 }
 
-/// Smallest size of an element on the wire in any version that has an array of it.
+/// Returns an element's minimum encoded size over all versions that have an array of it.
 pub(super) fn min_size(message: &Message, ty: &Type) -> usize {
     let used = |version: &i16| {
         let mut fields = message.structs.iter().flat_map(|inner| &inner.fields);
@@ -139,11 +139,11 @@ pub(super) fn primitive(plain: &str) -> &'static str {
         "uint32" => "u32",
         "int64" => "i64",
         "float64" => "f64",
-        other => unreachable!("{other} is no number"),
+        other => unreachable!("{other} is not a primitive type"),
     }
 }
 
-/// Documentation of a field: what it means, if a table says so, and its versions.
+/// Returns a field's doc comment: its description, if there is one, and its versions.
 pub(super) fn doc(field: &Field, meaning: Option<&str>) -> String {
     let mut text = format!("Versions {}", range(field.versions));
     if !field.nullable.is_empty() {

@@ -1,4 +1,4 @@
-//! The Debian package: `packaging/debian`, with the program below `/usr`.
+//! Builds the Debian package from `packaging/debian`, with the program installed under `/usr`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,7 +29,7 @@ pub(super) fn pack(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
     tree.set_modes()?;
     let package = out.join(format!("ottla_{VERSION}_{processor}.deb"));
     let mut dpkg = Command::new("dpkg-deb");
-    // Every version of dpkg reads gzip.
+    // Every dpkg version supports gzip.
     dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).args([tree.root(), &package]);
     process::output(dpkg.env("SOURCE_DATE_EPOCH", date()))?;
     Ok(package)

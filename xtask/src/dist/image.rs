@@ -1,5 +1,5 @@
-//! The container image, as an OCI layout in a tar: a layer of Debian's libraries and shells, and one with Ottla at the paths of
-//! `apache/kafka`. It needs neither a daemon nor root.
+//! Builds the container image as a tarred OCI layout, without a daemon or root. One layer contains Debian's libraries
+//! and shells, the other Ottla, at the same paths as in `apache/kafka`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,11 +11,11 @@ use super::tree::{Tree, date, sha256};
 use super::{Contents, VERSION};
 use crate::{process, workspace};
 
-/// What start scripts and health checks of compose files use.
+/// The BusyBox applets used by startup scripts and health checks in compose files.
 const APPLETS: &str = "awk basename cat chmod chown cp cut date df dirname du echo env expr false find grep gzip head hostname id \
                        kill less ln ls mkdir mktemp mv netstat nslookup printf ps readlink rm sed seq sh sleep sort stat tail \
                        tar tee test timeout touch tr true uniq vi wc wget which xargs";
-/// The node's user may write these, and so may group 0, in which OpenShift runs it.
+/// Directories writable by the node's user and by group 0, which OpenShift uses to run the container.
 const WRITABLE: [&str; 5] = [
     "etc/kafka/secrets",
     "mnt/shared/config",
@@ -61,7 +61,7 @@ pub(super) fn pack(contents: &Contents<'_>, packages: &Path, out: &Path) -> Resu
     layout
         .write("index.json", &json!({"schemaVersion": 2, "manifests": [manifest]}).to_string())?;
     layout.write("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#)?;
-    // Docker without containerd's store reads only this.
+    // Without the containerd image store, Docker reads only this manifest.
     let path = |blob: &Value| {
         format!("blobs/{}", blob["digest"].as_str().unwrap_or_default().replace(':', "/"))
     };
@@ -74,7 +74,7 @@ fn media_type(kind: &str) -> String {
     format!("application/vnd.oci.image.{kind}")
 }
 
-/// Moves a file to its place by checksum, and returns its descriptor.
+/// Moves a file to its content-addressed path, and returns its descriptor.
 fn blob(layout: &Tree, file: &Path, kind: &str) -> Result<Value> {
     let (sum, size) = (sha256(file)?, file.metadata()?.len());
     std::fs::rename(file, layout.place(&format!("blobs/sha256/{sum}"))?)?;
@@ -90,11 +90,11 @@ fn base(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
         .collect::<Result<Vec<_>, _>>()?;
     authorities.sort();
     tree.write("etc/ssl/certs/ca-certificates.crt", &authorities.concat())?;
-    // Of the documents only the licences stay.
+    // Removes all documentation except the licences.
     let prune = "rm -rf fetched.lock usr/lib/*/gconv usr/share/ca-certificates usr/share/locale usr/share/man && \
                  find usr/share/doc -type f ! -name copyright -delete";
     process::run(Command::new("sh").args(["-c", prune]).current_dir(tree.root()))?;
-    // Since Debian 13 packages have all below /usr.
+    // Since Debian 13, packages install everything under `/usr`.
     for folder in
         ["bin", "lib", "lib64"].into_iter().filter(|folder| !tree.root().join(folder).exists())
     {
@@ -116,7 +116,7 @@ fn own(contents: &Contents<'_>, archive: PathBuf) -> Result<PathBuf> {
     tree.copy(&workspace::root().join("LICENSE"), "usr/share/doc/ottla/copyright")?;
     for tool in contents.tools {
         tree.link("/usr/bin/ottla", &format!("opt/kafka/bin/{tool}"))?;
-        // As Confluent's image names them.
+        // The name used in Confluent's image.
         tree.link("ottla", &format!("usr/bin/{}", tool.trim_end_matches(".sh")))?;
     }
     tree.link("/etc/kafka/docker/run", "etc/confluent/docker/run")?;

@@ -1,4 +1,4 @@
-//! A temporary tree of files that becomes a package. The same files give the same bytes, for every user and umask.
+//! A temporary file tree that becomes a package. The output is reproducible, regardless of user and umask.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,10 +19,10 @@ impl Tree {
         self.0.path()
     }
 
-    /// The path of an entry, whose folder is created.
+    /// Returns the path of an entry, creating its parent directory.
     pub(super) fn place(&self, name: &str) -> Result<PathBuf> {
         let path = self.root().join(name);
-        std::fs::create_dir_all(path.parent().context("no folder")?)?;
+        std::fs::create_dir_all(path.parent().context("path has no parent directory")?)?;
         Ok(path)
     }
 
@@ -34,17 +34,17 @@ impl Tree {
         std::os::unix::fs::symlink(target, self.place(name)?).with_context(|| name.to_owned())
     }
 
-    /// Copies a file, or a folder with all in it.
+    /// Copies a file, or a directory recursively.
     pub(super) fn copy(&self, from: &Path, name: &str) -> Result<()> {
         process::run(Command::new("cp").arg("-RPT").arg(from).arg(self.place(name)?))
     }
 
-    /// Makes all readable for all, and writable for its owner.
+    /// Makes all entries world-readable and owner-writable.
     pub(super) fn set_modes(&self) -> Result<()> {
         process::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(self.root()))
     }
 
-    /// Writes an archive in which root owns everything; the ending of its name says how it is compressed.
+    /// Writes an archive in which root owns everything. The file extension selects the compression.
     pub(super) fn pack(&self, archive: PathBuf) -> Result<PathBuf> {
         self.set_modes()?;
         let mut names: Vec<_> =
@@ -69,7 +69,7 @@ impl Tree {
     }
 }
 
-/// The time of all files in seconds since 1970: `SOURCE_DATE_EPOCH`, or that of the last commit.
+/// Returns the Unix timestamp for all files: `SOURCE_DATE_EPOCH`, or else the time of the last commit.
 pub(super) fn date() -> String {
     let commit = || {
         process::output(
@@ -83,5 +83,5 @@ pub(super) fn date() -> String {
 
 pub(super) fn sha256(file: &Path) -> Result<String> {
     let line = process::output(Command::new("sha256sum").stdin(std::fs::File::open(file)?))?;
-    Ok(line.split(' ').next().context("no checksum")?.to_owned())
+    Ok(line.split(' ').next().context("sha256sum printed no checksum")?.to_owned())
 }

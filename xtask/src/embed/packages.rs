@@ -1,4 +1,4 @@
-//! The packages that others would get from a registry: packed, and unpacked outside the workspace.
+//! Packages crates as a registry would serve them, and unpacks them outside the workspace.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use crate::process;
 use crate::workspace::{Package, Workspace};
 
-/// These packages and all of ours that they need, in the order of the workspace.
+/// Returns the selected packages and their transitive dependencies in this workspace, in workspace order.
 pub(super) fn needed<'a>(workspace: &'a Workspace, chosen: &[&'a Package]) -> Vec<&'a Package> {
     let mut names: Vec<&str> = chosen.iter().map(|package| package.name.as_str()).collect();
     let mut at = 0;
@@ -24,9 +24,9 @@ pub(super) fn needed<'a>(workspace: &'a Workspace, chosen: &[&'a Package]) -> Ve
     workspace.packages.iter().filter(|package| names.contains(&package.name.as_str())).collect()
 }
 
-/// Packs and unpacks; returns the part of a manifest that puts the folders in place of a registry.
+/// Packages and unpacks the crates, and returns the `[patch]` section that substitutes them for the registry's.
 pub(super) fn unpack(workspace: &Workspace, needed: &[&Package], folder: &Path) -> Result<String> {
-    // Files that are not committed yet are packed too. The programs build the packages, so cargo need not.
+    // Includes uncommitted files. Verification is skipped, because the example programs build the packages anyway.
     let arguments = ["package", "--quiet", "--allow-dirty", "--no-verify", "--exclude-lockfile"];
     let mut command = process::cargo(&workspace.root, &arguments);
     needed.iter().for_each(|package| _ = command.args(["--package", &package.name]));
@@ -46,8 +46,8 @@ pub(super) fn unpack(workspace: &Workspace, needed: &[&Package], folder: &Path) 
     Ok(patches)
 }
 
-/// Makes `old` equal to `new`. Unchanged files keep their time, by which cargo knows what to compile again; those of a
-/// package are all equally old.
+/// Makes `old` identical to `new`. Unchanged files keep their modification time, which cargo uses to decide what to
+/// recompile; the files in a package all have the same timestamp.
 fn update(new: &Path, old: &Path) -> Result<()> {
     std::fs::create_dir_all(old)?;
     for entry in std::fs::read_dir(old)? {

@@ -1,25 +1,25 @@
-//! A README as a program: its dependencies and its first example.
+//! Turns a README's dependencies and first example into a program.
 
 use anyhow::{Result, bail};
 
-/// What a README shows.
+/// The example extracted from a README.
 pub(super) struct Readme {
     /// The first TOML block that has `[dependencies]`.
     pub(super) dependencies: String,
     /// The first Rust example, as a program.
     pub(super) program: String,
-    /// False if the example needs more than a machine, such as a broker.
+    /// False if the example needs an external service, such as a broker.
     pub(super) runs: bool,
 }
 
 impl Readme {
-    /// Reads the README of a crate. Without an example the program only uses the crate.
+    /// Parses a crate's README. If it has no example, the program only imports the crate.
     ///
     /// # Errors
-    /// A link leads to a file beside the package.
+    /// Fails on a relative link, which may point outside the package.
     pub(super) fn parse(text: &str, name: &str) -> Result<Self> {
         if let Some(link) = relative_link(text) {
-            bail!("the link {link} leads nowhere outside the repository");
+            bail!("the relative link {link} is broken outside the repository");
         }
         let dependencies = blocks(text, "toml").map(|(_, block)| block);
         let dependencies = dependencies
@@ -39,7 +39,7 @@ impl Readme {
     }
 }
 
-/// The blocks of a language, each with the line that opens it.
+/// Returns the code blocks in `language`, each with its opening fence.
 fn blocks<'a>(text: &'a str, language: &str) -> impl Iterator<Item = (&'a str, String)> {
     let opening = format!("```{language}");
     let mut lines = text.lines();
@@ -55,7 +55,7 @@ fn relative_link(text: &str) -> Option<&str> {
     targets.into_iter().find(|target| !target.starts_with("https://") && !target.starts_with('#'))
 }
 
-/// An example without the marks of lines that rustdoc hides.
+/// Strips rustdoc's hidden-line markers from an example.
 fn shown(example: &str) -> String {
     let lines = example.lines();
     let shown = lines.map(|l| l.strip_prefix("# ").unwrap_or(if l == "#" { "" } else { l }));
@@ -66,7 +66,7 @@ fn program(example: &str) -> String {
     if example.contains("fn main(") {
         return example.to_string();
     }
-    // An example may use `?`, as rustdoc allows when it ends in a typed Ok.
+    // An example may use `?`, which rustdoc allows if it ends in a type-annotated `Ok`.
     if example.contains("Ok::<") {
         return format!(
             "fn main() {{\n    let result = (|| {{\n{example}    }})();\n    result.unwrap();\n}}\n"
@@ -75,7 +75,7 @@ fn program(example: &str) -> String {
     format!("fn main() {{\n{example}}}\n")
 }
 
-/// The same dependencies, with our crates from a git repository instead of a registry.
+/// Rewrites the dependencies on our crates to use a git repository instead of a registry.
 pub(super) fn with_git(dependencies: &str, url: &str) -> String {
     let line = |line: &str| match line.split_once(" = ") {
         Some((name, _)) if name.starts_with("ottla-") => format!("{name} = {{ git = {url:?} }}\n"),

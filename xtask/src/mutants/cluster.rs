@@ -1,4 +1,4 @@
-//! Bugs in the code of clusters; the simulation must notice each of them.
+//! Mutants in the cluster code. The simulation must detect each of them.
 
 use super::Mutant;
 
@@ -110,7 +110,7 @@ pub(crate) const MUTANTS: [Mutant; 15] = [
     },
 ];
 
-/// Bugs that the simulation finds too rarely: about once in two thousand simulated hours.
+/// Mutants that the simulation detects too rarely: about once in 2,000 simulated hours.
 pub(crate) const RARE: [Mutant; 1] = [Mutant {
     name: "a follower keeps what its leader has forgotten",
     file: "replica/src/follower.rs",

@@ -1,4 +1,4 @@
-//! Bugs in share groups and streams groups; the simulation must notice each of them.
+//! Mutants in share groups and streams groups. The simulation must detect each of them.
 
 use super::Mutant;
 

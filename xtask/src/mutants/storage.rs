@@ -1,6 +1,6 @@
-//! `cargo xtask mutants --storage`: how long the two generic storage harnesses take to find known bugs.
+//! `cargo xtask mutants --storage`: measures how long the two generic storage harnesses take to find known bugs.
 //!
-//! A harness runs its ordinary seeds from the first one on, and is told nothing about the bug.
+//! Each harness runs its usual seeds from the beginning, with no knowledge of the bug.
 
 mod table;
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::{faults, process};
 use table::{MUTANTS, StorageMutant, Switch};
 
-/// Lists the switches that are on, as in `[0][7]`.
+/// The environment variable that lists the enabled switches, as in `[0][7]`.
 const VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -25,7 +25,7 @@ pub(super) enum Harness {
     Nodes,
 }
 
-/// Searches for each chosen bug for at most `limit`; an error names those that were not found.
+/// Searches for each selected bug for at most `limit`, and fails with the names of any that were not found.
 pub(super) fn run(
     harness: Harness,
     only: &str,
@@ -36,7 +36,10 @@ pub(super) fn run(
     let applies = |it: &&StorageMutant| it.is_simulated || harness == Harness::Nodes;
     let chosen: Vec<_> =
         MUTANTS.iter().filter(applies).filter(|it| it.name.contains(only)).collect();
-    ensure!(!chosen.is_empty(), "no storage bug for this harness has `{only}` in its name");
+    ensure!(
+        !chosen.is_empty(),
+        "no storage bug for this harness has a name that contains `{only}`"
+    );
     for (number, switch) in switches().into_iter().enumerate() {
         let path = copy.join("crates").join(switch.file);
         std::fs::write(&path, with_switch(&std::fs::read_to_string(&path)?, switch, number)?)?;
@@ -63,7 +66,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Every switch once; its position is its number.
+/// Returns all distinct switches. A switch's number is its index.
 fn switches() -> Vec<&'static Switch> {
     let mut all = Vec::new();
     for switch in MUTANTS.iter().flat_map(|mutant| mutant.switches) {
@@ -77,18 +80,18 @@ fn switches() -> Vec<&'static Switch> {
 fn with_switch(source: &str, switch: &Switch, number: usize) -> Result<String> {
     let Switch { file, find, replace } = switch;
     let count = source.matches(find).count();
-    ensure!(count == 1, "{file} has `{find}` {count} times instead of once");
+    ensure!(count == 1, "{file} contains `{find}` {count} times instead of once");
     let on = format!("std::env::var({VARIABLE:?}).is_ok_and(|on| on.contains(\"[{number}]\"))");
     Ok(source.replace(find, &replace.replace("$on", &on).replace("$found", find)))
 }
 
-/// The value of [`VARIABLE`] for a bug.
+/// Returns the value of [`VARIABLE`] that enables `mutant`.
 fn selection(mutant: &StorageMutant) -> String {
     let on = switches().into_iter().enumerate().filter(|(_, it)| mutant.switches.contains(it));
     on.map(|(number, _)| format!("[{number}]")).collect()
 }
 
-/// Describes the first seed that fails with the bug; it must pass without.
+/// Describes the first seed that fails with the bug, after checking that it passes without the bug.
 fn simulate(binary: &Path, mutant: &StorageMutant, limit: Duration) -> Result<Option<String>> {
     let mut search = Command::new(binary);
     search.args(["--seeds", "1000000000", "--failures", "1"]).env(VARIABLE, selection(mutant));
@@ -105,7 +108,7 @@ fn simulate(binary: &Path, mutant: &StorageMutant, limit: Duration) -> Result<Op
     Ok(Some(format!("{:.1} s, seed {seed}: {violation}", time.as_secs_f64())))
 }
 
-/// Describes the first run of real nodes that violates a guarantee.
+/// Describes the first run on real nodes that violates a guarantee.
 fn run_nodes(
     binary: &Path,
     mutant: &StorageMutant,
@@ -119,7 +122,7 @@ fn run_nodes(
         return Ok(None);
     }
     let results = std::fs::read_to_string(record)?;
-    let last: Value = serde_json::from_str(results.lines().last().context("no run has ended")?)?;
+    let last: Value = serde_json::from_str(results.lines().last().context("no run finished")?)?;
     let detail = last["detail"].as_str().context("the harness failed between two runs")?;
     ensure!(last["failure"] != "HarnessError", "the harness failed: {detail}");
     Ok(Some(format!("{} s, seed {}: {detail}", last["campaign_seconds"], last["seed"])))
@@ -138,7 +141,10 @@ mod tests {
         }
         let page = read("docs/testing.md");
         for StorageMutant { name, .. } in MUTANTS {
-            assert!(page.contains(&format!("| {name} |")), "docs/testing.md lacks `{name}`");
+            assert!(
+                page.contains(&format!("| {name} |")),
+                "docs/testing.md does not list `{name}`"
+            );
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The bugs that `cargo xtask mutants` puts into the segment log, each with the tests that must notice.
+//! The mutants that `cargo xtask mutants` injects into the segment log, each with the tests that must detect it.
 
-/// One bug: a text in the sources and its replacement.
+/// An injected bug: a string in the sources and its replacement.
 pub(crate) struct Mutant {
-    /// Describes the bug; docs/mutations.md lists it under this name.
+    /// Describes the bug. docs/testing.md lists it under this name.
     pub(crate) name: &'static str,
-    /// Path below the sources of its suite.
+    /// The path relative to the suite's source directory.
     pub(crate) file: &'static str,
-    /// A text that is in the file exactly once.
+    /// A string that occurs exactly once in the file.
     pub(crate) find: &'static str,
     pub(crate) replace: &'static str,
-    /// Module of the test program `it`, that program itself, or `lib` for tests beside the code.
+    /// The tests to run: a module of the `it` test program, `it` for all of that program, or `lib` for the unit tests.
     pub(crate) test: &'static str,
 }
 

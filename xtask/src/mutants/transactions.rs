@@ -1,4 +1,4 @@
-//! Bugs in transactions; their simulation must notice each of them.
+//! Mutants in transactions. The transaction simulation must detect each of them.
 
 use super::Mutant;
 
@@ -96,7 +96,7 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     },
 ];
 
-/// The simulations of the tests are too short for these.
+/// Mutants that the tests' simulations are too short to detect.
 pub(crate) const RARE: [Mutant; 1] = [Mutant {
     name: "a member does not wait for offsets in a transaction",
     file: "group/src/shard/fetch.rs",

@@ -1,7 +1,7 @@
-//! Client libraries of other languages, fetched from their registries by locked version and checksum.
+//! Client libraries in other languages and other tools, fetched from their registries at locked versions and checksums.
 //!
-//! Each language has its own folder among the peers. A copy of the lock in the folder shows that it is complete, and
-//! for which versions.
+//! Each set has its own subdirectory of the peers directory. A copy of the lock file there marks the download as
+//! complete and records its versions.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,23 +16,23 @@ use crate::workspace::{self, Workspace};
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(600);
 
-/// How to fetch the libraries of one language.
+/// A set of packages that share a lock file, and how to fetch them.
 struct Language {
     name: &'static str,
-    /// The lock, in the repository.
+    /// The lock file's path in the repository.
     lock: &'static str,
-    /// Fetches into a folder; run again after a failure.
+    /// Fetches the packages into a directory. It is retried after a failure.
     fetch: fn(sources: &Path, folder: &Path) -> Result<()>,
 }
 
-/// confluent-kafka, kafka-python and aiokafka, in a virtual environment.
+/// Fetches confluent-kafka, kafka-python and aiokafka into a virtual environment.
 pub(super) fn python(workspace: &Workspace) -> Result<(), Unavailable> {
     let fetch = |sources: &Path, folder: &Path| wheels(&sources.join("requirements.txt"), folder);
     let lock = "crates/conformance/clients/python/requirements.txt";
     Language { name: "python", lock, fetch }.prepare(workspace)
 }
 
-/// An old librdkafka, in a virtual environment of its own.
+/// Fetches an old librdkafka into a separate virtual environment.
 pub(super) fn python_old(workspace: &Workspace) -> Result<(), Unavailable> {
     let fetch = |sources: &Path, folder: &Path| wheels(&sources.join("old.txt"), folder);
     Language { name: "python-old", lock: "crates/conformance/clients/python/old.txt", fetch }
@@ -46,13 +46,13 @@ fn wheels(lock: &Path, folder: &Path) -> Result<()> {
     fetched(pip.args(["--require-hashes", "--only-binary=:all:", "-r"]).arg(lock))
 }
 
-/// kafkajs and @platformatic/kafka; their install scripts are not run.
+/// Fetches kafkajs and @platformatic/kafka, without running their install scripts.
 pub(super) fn node(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/node/package-lock.json";
     Language { name: "node", lock, fetch: npm_packages }.prepare(workspace)
 }
 
-/// oidc-provider; its install scripts are not run.
+/// Fetches oidc-provider, without running its install scripts.
 pub(super) fn identity(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/identity/package-lock.json";
     Language { name: "identity", lock, fetch: npm_packages }.prepare(workspace)
@@ -67,16 +67,16 @@ fn npm_packages(sources: &Path, folder: &Path) -> Result<()> {
     fetched(npm.arg("--prefix").arg(folder))
 }
 
-/// franz-go, sarama and kafka-go in one program.
+/// Builds one program that contains franz-go, sarama and kafka-go.
 pub(super) fn go(workspace: &Workspace) -> Result<(), Unavailable> {
     go_program(workspace, "go", "crates/conformance/clients/go/go.sum")
 }
 
-/// Helm, and a program that reads manifests by Kubernetes' own types.
+/// Fetches Helm, and builds a program that parses manifests with Kubernetes' own types.
 pub(super) fn kubernetes(workspace: &Workspace) -> Result<(), Unavailable> {
     if !process::exists("micromamba") {
         return Err(Unavailable::Other(
-            "not on the path: micromamba, which fetches Helm".to_owned(),
+            "not found in PATH: micromamba, which is needed to fetch Helm".to_owned(),
         ));
     }
     let fetch = |sources: &Path, folder: &Path| {
@@ -91,7 +91,7 @@ pub(super) fn kubernetes(workspace: &Workspace) -> Result<(), Unavailable> {
     go_program(workspace, "kubernetes", "crates/conformance/clients/kubernetes/go.sum")
 }
 
-/// Builds the program beside `lock`; of the machine's Go installation only the compiler is used.
+/// Builds the program in the directory of `lock`, using only the compiler from the machine's Go installation.
 fn go_program(
     workspace: &Workspace,
     name: &'static str,
@@ -103,7 +103,7 @@ fn go_program(
         // and cannot be deleted.
         command.args(["GOTOOLCHAIN=auto", "GOFLAGS=-mod=readonly -modcacherw -buildvcs=false"]);
         command.args(["CGO_ENABLED=0", "GOWORK=off", "GOMODCACHE="]);
-        // One cache for all programs, so that Go's own library is compiled once.
+        // All programs share one build cache, so that Go's standard library is compiled once.
         for (name, path) in [
             ("GOPATH", folder.join("path")),
             ("GOCACHE", folder.with_file_name("go").join("cache")),
@@ -123,38 +123,38 @@ fn go_program(
         .map_err(|error| Unavailable::Other(format!("go build: {error:#}")))
 }
 
-/// kcat as Debian ships it.
+/// Fetches Debian's kcat.
 pub(super) fn kcat(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/kcat/packages.txt";
     Language { name: "kcat", lock, fetch: packages }.prepare(workspace)
 }
 
-/// Prometheus and promtool as Debian ships them.
+/// Fetches Debian's Prometheus and promtool.
 pub(super) fn prometheus(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/prometheus/packages.txt";
     Language { name: "prometheus", lock, fetch: packages }.prepare(workspace)
 }
 
-/// MIT's key distribution centre and library of Kerberos as Debian ships them.
+/// Fetches Debian's MIT Kerberos KDC and library.
 pub(super) fn kerberos(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/kerberos/packages.txt";
     Language { name: "kerberos", lock, fetch: packages }.prepare(workspace)
 }
 
-/// `mkfs.xfs`, for disks that fill up or lose power.
+/// Fetches `mkfs.xfs`, for the full-disk and power failure tests.
 pub(super) fn xfs(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/xfs/packages.txt";
     Language { name: "xfs", lock, fetch: packages }.prepare(workspace)
 }
 
-/// What checks and runs the container image, and what that is made of.
+/// Fetches the tools that validate and run the container image, and the image's base packages.
 pub(super) fn containers(workspace: &Workspace) -> Result<(), Unavailable> {
     let lock = "crates/conformance/clients/containers/packages.txt";
     Language { name: "containers", lock, fetch: packages }.prepare(workspace)?;
     image_base(workspace, if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })
 }
 
-/// The libraries and shells of the image.
+/// Fetches the container image's libraries and shells.
 pub(super) fn image_base(workspace: &Workspace, processor: &str) -> Result<(), Unavailable> {
     let lock = "packaging/image/packages.txt";
     let base = match processor {
@@ -172,7 +172,7 @@ pub(super) fn image_base(workspace: &Workspace, processor: &str) -> Result<(), U
     base.prepare(workspace)
 }
 
-/// zig, which links against any version of glibc, and the cargo command for it.
+/// Fetches zig, which can link against any glibc version, and cargo-zigbuild.
 pub(super) fn linker(workspace: &Workspace) -> Result<(), Unavailable> {
     let fetch = |sources: &Path, folder: &Path| wheels(&sources.join("linker.txt"), folder);
     Language { name: "linker", lock: "packaging/linker.txt", fetch }.prepare(workspace)
@@ -182,8 +182,8 @@ fn packages(sources: &Path, folder: &Path) -> Result<()> {
     packages_for(None, sources, folder)
 }
 
-/// Debian's packages are unpacked but not installed, so root is not needed. apt-get checks signatures, with package
-/// lists in its own folder.
+/// Unpacks Debian packages without installing them, so root is not needed. apt-get verifies the signatures, using
+/// package lists in a private directory.
 fn packages_for(processor: Option<&str>, sources: &Path, folder: &Path) -> Result<()> {
     let lock = std::fs::read_to_string(sources.join("packages.txt"))?;
     let apt = folder.join("apt");
@@ -245,7 +245,7 @@ impl Language {
     }
 }
 
-/// A wrong checksum is an error everywhere; other failures may be temporary.
+/// Classifies a fetch error. A checksum mismatch is always fatal; other failures may be transient.
 fn unavailable(why: String) -> Unavailable {
     let wrong = ["DO NOT MATCH THE HASHES", "EINTEGRITY", "SECURITY ERROR"];
     if wrong.iter().any(|word| why.contains(word)) {
@@ -253,8 +253,8 @@ fn unavailable(why: String) -> Unavailable {
     } else if why.contains("(from versions: ") && !why.contains("(from versions: none)")
         || why.contains("was not found") && why.contains("E: Version")
     {
-        // `from versions: none` means that the index did not answer.
-        Unavailable::Other(format!("nothing is published for this machine: {why}"))
+        // `from versions: none` means that the index was unreachable.
+        Unavailable::Other(format!("the locked version is not published for this platform: {why}"))
     } else {
         Unavailable::Registry(why)
     }
@@ -263,7 +263,7 @@ fn unavailable(why: String) -> Unavailable {
 fn fetched(command: &mut Command) -> Result<()> {
     let mut last = Vec::new();
     let mut with_errors = Command::new("sh");
-    // The errors are on stderr, but `run_bounded` reads stdout only.
+    // Errors go to stderr, but `run_bounded` reads only stdout.
     with_errors.args(["-c", "exec \"$@\" 2>&1", "sh"]).arg(command.get_program());
     with_errors.args(command.get_args());
     let ended = process::run_bounded(&mut with_errors, ATTEMPT_LIMIT, |line| {

@@ -1,7 +1,7 @@
-//! Jars from Maven: fetched by exact version, and used only if their checksums are in `jars.lock`.
+//! Fetches jars from Maven at exact versions, and accepts them only if their checksums match `jars.lock`.
 //!
-//! The lock has the format of sha256sum, so that `sha256sum -c` can check it. Jars that differ are moved out of the
-//! class path and kept for inspection.
+//! The lock file is in sha256sum format, so `sha256sum -c` can verify it. Mismatching jars are moved off the classpath
+//! and kept for inspection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(super) const KAFKA: Jars = Jars {
     versions: &[],
 };
 
-/// The client library alone, in the versions of the matrix.
+/// Only the client library, in the versions of the client matrix.
 pub(super) const CLIENTS: Jars = Jars {
     name: "kafka-clients",
     pom: "crates/conformance/clients/java/pom.xml",
@@ -35,21 +35,21 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(600);
 
 /// A set of jars that is fetched together.
 pub(super) struct Jars {
-    /// Their folder below the peers.
+    /// The subdirectory of the peers directory.
     name: &'static str,
     pom: &'static str,
     lock: &'static str,
-    /// Values for the pom's `kafka.version`, each in a folder of its own; empty if the pom has a fixed version.
+    /// Values for the pom's `kafka.version`, each fetched into its own directory; empty if the pom has a fixed version.
     versions: &'static [&'static str],
 }
 
-/// Folders of the jars, and the files beside them.
+/// The paths of a jar set's directories and marker files.
 struct Places {
     libs: PathBuf,
     rejected: PathBuf,
-    /// The pom that the jars were fetched with.
+    /// A copy of the pom that the jars were fetched with.
     fetched: PathBuf,
-    /// The lock that the jars were checked against.
+    /// A copy of the lock file that the jars were verified against.
     checked: PathBuf,
 }
 
@@ -64,25 +64,27 @@ impl Jars {
         }
     }
 
-    /// Fetches the jars, unless those of the current pom and lock are there already.
+    /// Fetches the jars, unless they already match the current pom and lock file.
     pub(super) fn fetch(&self, workspace: &Workspace) -> Result<(), Unavailable> {
         self.fetch_unchecked(workspace)?;
         self.check_fetched(workspace)
     }
 
-    /// Fetches the jars and writes their checksums to the lock, after a change of the pom.
+    /// Fetches the jars and writes their checksums to the lock file. Used after the pom has changed.
     pub(super) fn update_lock(&self, workspace: &Workspace) -> Result<()> {
         let places = self.places(workspace);
-        // The jars that are there may be the rejected ones, so they are fetched again.
+        // The existing jars may be the rejected ones, so they are refetched.
         std::fs::remove_file(&places.fetched).ok();
         self.fetch_unchecked(workspace)
             .map_err(Unavailable::into_error)
-            .context("nothing was fetched")?;
+            .context("failed to fetch the jars")?;
         let (sums, lock) = (self.sums(&places.libs)?, self.lock);
         std::fs::write(workspace.root.join(lock), &sums)?;
         std::fs::write(&places.checked, &sums)?;
         let count = sums.lines().count();
-        println!("{count} jars are in {lock}; look at its diff before it is committed");
+        println!(
+            "wrote the checksums of {count} jars to {lock}; review the diff before committing it"
+        );
         Ok(())
     }
 
@@ -93,7 +95,7 @@ impl Jars {
         if std::fs::read_to_string(&places.fetched).is_ok_and(|old| old == wanted) {
             return Ok(());
         }
-        // Old versions must not stay on the class path.
+        // Old versions must not stay on the classpath.
         if places.libs.is_dir() {
             std::fs::remove_dir_all(&places.libs).map_err(other)?;
         }
@@ -134,16 +136,17 @@ impl Jars {
         std::fs::remove_dir_all(&places.rejected).ok();
         std::fs::rename(&places.libs, &places.rejected).map_err(|e| other(e.into()))?;
         Err(Unavailable::Wrong(format!(
-            "what came from Maven is not what {lock_path} names ({}). It was moved to {}. If pom.xml was changed on \
-             purpose, write the lock anew with `cargo xtask peers {} --update-lock` and look at its diff; if not, do not \
-             use it: empty ~/.m2/repository and fetch again, from another network if it stays",
+            "the jars from Maven do not match {lock_path} ({}) and were moved to {}. If pom.xml was changed on \
+             purpose, regenerate the lock file with `cargo xtask peers {} --update-lock` and review the diff. \
+             Otherwise do not use the jars: empty ~/.m2/repository and fetch again, from another network if the \
+             mismatch persists",
             differences.join("; "),
             places.rejected.display(),
             self.name
         )))
     }
 
-    /// Returns a line for each jar: its SHA-256 and its name with the version.
+    /// Returns one line per jar, with its SHA-256 and its versioned file name.
     fn sums(&self, libs: &Path) -> Result<String> {
         let folders = if self.versions.is_empty() { &[""] } else { self.versions };
         let mut names: Vec<PathBuf> = Vec::new();
@@ -155,13 +158,13 @@ impl Jars {
         names.sort();
         ensure!(!names.is_empty(), "no jars in {}", libs.display());
         let ran = Command::new("sha256sum").args(names).current_dir(libs).output();
-        let ran = ran.context("sha256sum (Debian: coreutils) cannot be started")?;
+        let ran = ran.context("failed to start sha256sum (Debian: coreutils)")?;
         ensure!(ran.status.success(), "sha256sum: {}", String::from_utf8_lossy(&ran.stderr));
         Ok(String::from_utf8(ran.stdout)?)
     }
 }
 
-/// Fetches the broker of any release of Apache Kafka, for which there is no lock, and returns the folder of its jars.
+/// Fetches the broker of an arbitrary Apache Kafka release, without a lock file, and returns its jar directory.
 pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
     let libs = workspace::peers_folder(workspace).join(format!("kafka-{version}/libs"));
     let (all, pom) =
@@ -180,8 +183,8 @@ fn differences(lock: &str, found: &str) -> Vec<String> {
     let words = |name: &str| match (lock.get(name), found.get(name)) {
         (Some(expected), Some(sum)) if expected == sum => None,
         (Some(expected), Some(sum)) => Some(format!("{name} has SHA-256 {sum}, not {expected}")),
-        (Some(_), None) => Some(format!("{name} did not come")),
-        (None, _) => Some(format!("{name} is not in the lock")),
+        (Some(_), None) => Some(format!("{name} was not downloaded")),
+        (None, _) => Some(format!("{name} is not in the lock file")),
     };
     names.into_iter().filter_map(words).collect()
 }
@@ -220,10 +223,10 @@ mod tests {
             (lock, vec![]),
             ("bb  two-2.jar\naa  one-1.jar\n", vec![]),
             ("aa  one-1.jar\nbc  two-2.jar\n", vec!["two-2.jar has SHA-256 bc, not bb"]),
-            ("aa  one-1.jar\n", vec!["two-2.jar did not come"]),
+            ("aa  one-1.jar\n", vec!["two-2.jar was not downloaded"]),
             (
                 "aa  one-1.jar\nbb  two-3.jar\n",
-                vec!["two-2.jar did not come", "two-3.jar is not in the lock"],
+                vec!["two-2.jar was not downloaded", "two-3.jar is not in the lock file"],
             ),
         ] {
             assert_eq!(differences(lock, found), expected, "{found}");
@@ -236,7 +239,7 @@ mod tests {
         let workspace =
             Workspace { root: root.clone(), target: root.join("target"), packages: Vec::new() };
         let places = KAFKA.places(&workspace);
-        // If `OTTLA_PEERS` names a folder, the test must not change it.
+        // If `OTTLA_PEERS` is set, the test must not modify that directory.
         if places.libs.starts_with(&root) {
             for folder in [&places.libs, &root.join(KAFKA.lock).parent().unwrap().to_path_buf()] {
                 std::fs::create_dir_all(folder).unwrap();

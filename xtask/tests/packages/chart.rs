@@ -1,4 +1,5 @@
-//! The Helm chart: rendered by Helm, read by Kubernetes' types, and its pods run with their commands, files and probes.
+//! Tests of the Helm chart: Helm renders it, Kubernetes' types parse it, and its pods run with their commands, files
+//! and probes.
 
 use std::process::Command;
 
@@ -9,13 +10,13 @@ use serde_json::Value;
 use crate::container::{Container, Launch, Network};
 use crate::{LIMIT, lacks, output, packages, tool, typed};
 
-/// The manifests that the page's command would install with these further flags.
+/// Renders the manifests that the command in docs/install.md would install, with these extra flags.
 fn render(flags: &str) -> Result<String> {
     let page = typed("Kubernetes")?;
     let arguments = page
         .lines()
         .find_map(|line| line.strip_prefix("helm install "))
-        .context("no helm install")?;
+        .context("docs/install.md has no `helm install` command")?;
     output(
         tool("sh")
             .arg("-c")
@@ -50,7 +51,7 @@ fn values_are_checked_and_stay_values() -> Result<()> {
     let config = objects
         .iter()
         .find_map(|one| one["data"]["server.properties"].as_str())
-        .context("no settings")?;
+        .context("no server.properties in the manifests")?;
     for line in
         ["log.retention.ms=604800000", "delete.topic.enable=false", r#"super.users=a\nb: \"c\""#]
     {
@@ -100,7 +101,7 @@ fn run(flags: &str, brokers: usize) -> Result<()> {
     let at = pods
         .iter()
         .position(|(launch, _)| launch.host.starts_with("events-broker-0."))
-        .context("no broker")?;
+        .context("no broker pod")?;
     let mut first = running.swap_remove(at);
     first.wait_for(&format!("test $(ottla cluster info | grep -c 'north *live') = {brokers}"))?;
     let page = typed("Kubernetes")?;
@@ -117,7 +118,7 @@ fn run(flags: &str, brokers: usize) -> Result<()> {
     again.sh("ottla cluster health").map(drop)
 }
 
-/// What a kubelet starts for one pod of a StatefulSet, and a script that makes its probes.
+/// Returns the container that a kubelet would start for one pod of a StatefulSet, and a script that runs its probes.
 fn pod(set: &Value, name: &str, volumes: &Folder) -> (Launch, String) {
     let spec = &set["template"]["spec"];
     let container = &spec["containers"][0];

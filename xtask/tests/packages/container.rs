@@ -1,4 +1,5 @@
-//! What Docker does around runc: a network with host names, volumes, the image's settings and its health check.
+//! A minimal substitute for Docker on top of runc: a network with host names, volumes, and the image's config and
+//! health check.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{LIMIT, PROCESSOR, once, output, packages, tool};
 
-/// The image as skopeo and umoci have unpacked it: `bundle`, and its settings in `image.json`.
+/// Returns the directory in which skopeo and umoci unpacked the image: `bundle`, with the image config in `image.json`.
 fn unpacked() -> Result<&'static Path> {
     static MADE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     once(&MADE, "image", |folder| {
@@ -27,7 +28,7 @@ fn read(file: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&std::fs::read(unpacked()?.join(file))?)?)
 }
 
-/// A network namespace, which lives until this is dropped or the test dies.
+/// A network namespace that exists until this is dropped or the test process exits.
 struct Namespace {
     holder: Process,
     _input: ChildStdin,
@@ -53,21 +54,21 @@ impl Namespace {
     }
 }
 
-/// Hosts at one bridge, with no way to any other network. Their volumes last as long as it does.
+/// Hosts on one bridge, isolated from all other networks. Their volumes last as long as the network.
 pub(crate) struct Network {
     hosts: BTreeMap<String, Namespace>,
     _bridge: Namespace,
     folder: Folder,
 }
 
-/// How one container is started.
+/// The options for starting one container.
 #[derive(Clone, Default)]
 pub(crate) struct Launch {
     pub(crate) host: String,
     pub(crate) environment: Vec<String>,
-    /// The image's own if empty.
+    /// If empty, the image's default command is used.
     pub(crate) command: Vec<String>,
-    /// Folders of the test, by their place in the container.
+    /// Host directories, keyed by their mount point in the container.
     pub(crate) mounts: BTreeMap<String, PathBuf>,
 }
 
@@ -91,7 +92,7 @@ impl Network {
         Ok(Self { hosts, _bridge: bridge, folder })
     }
 
-    /// Runs the image as its user, with a read-only root and without capabilities.
+    /// Runs the image as its configured user, with a read-only root file system and no capabilities.
     pub(crate) fn start(&self, launch: &Launch) -> Result<Container> {
         let mut spec = self.spec(launch)?;
         spec["root"] = json!({"path": unpacked()?.join("bundle/rootfs"), "readonly": true});
@@ -99,7 +100,7 @@ impl Network {
         let image = read("image.json")?;
         let volumes = image["config"]["Volumes"].as_object().context("volumes")?.keys();
         for place in volumes.filter(|place| !launch.mounts.contains_key(*place)) {
-            // A new volume is a copy of the image's folder, with its owner.
+            // As in Docker, a new volume starts as a copy of the image's directory, including its owner.
             let volume =
                 self.folder.path().join(format!("{}{}", launch.host, place.replace('/', "-")));
             output(
@@ -113,7 +114,7 @@ impl Network {
         Container::start(&spec)
     }
 
-    /// A writable `/tmp` for one host.
+    /// Creates a writable `/tmp` mount for one host.
     pub(crate) fn scratch(&self, host: &str) -> Result<(String, PathBuf)> {
         let folder = self.folder.path().join(format!("{host}-tmp"));
         output(
@@ -122,7 +123,7 @@ impl Network {
         Ok(("/tmp".to_owned(), folder))
     }
 
-    /// What umoci makes of the image's settings, for this host.
+    /// Returns the runtime spec that umoci derives from the image config, adapted for this host.
     pub(crate) fn spec(&self, launch: &Launch) -> Result<Value> {
         let mut spec = read("bundle/config.json")?;
         spec["hostname"] = launch.host.as_str().into();
@@ -186,7 +187,7 @@ impl Container {
             .with_context(|| self.process.tail())
     }
 
-    /// Repeats a script until it succeeds.
+    /// Retries a script until it succeeds.
     pub(crate) fn wait_for(&mut self, script: &str) -> Result<()> {
         let mut last = Ok(());
         let _ = wait_until(script, LIMIT, || {
@@ -200,11 +201,11 @@ impl Container {
         self.wait_for(
             read("image.json")?["config"]["Healthcheck"]["Test"][1]
                 .as_str()
-                .context("no health check")?,
+                .context("the image has no health check")?,
         )
     }
 
-    /// As `docker stop`: the first process gets SIGTERM, and must end well.
+    /// Like `docker stop`: sends SIGTERM to the init process, which must exit successfully.
     pub(crate) fn stop(mut self) -> Result<()> {
         output(&mut runc(&self.folder, &["kill"]))?;
         ensure!(self.process.wait(LIMIT)?.success(), "{}", self.process.tail());

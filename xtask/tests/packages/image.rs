@@ -1,4 +1,5 @@
-//! The image in the place of `apache/kafka`: alone, in compose files, and under Testcontainers.
+//! Tests of the image as a drop-in replacement for `apache/kafka`: standalone, in compose files and under
+//! Testcontainers.
 
 use std::path::{Path, PathBuf};
 
@@ -48,7 +49,7 @@ fn the_page_leads_to_a_record_that_outlives_its_container() -> Result<()> {
     Ok(())
 }
 
-/// `OTTLA_COMPOSE` names other files than those in `compose/`, with colons between them.
+/// `OTTLA_COMPOSE` is a colon-separated list of files to test instead of those in `compose/`.
 #[test]
 fn compose_files_for_apaches_image_work() -> Result<()> {
     if lacks("containers") {
@@ -100,7 +101,8 @@ fn compose(file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// As Testcontainers 2.0 does it: the container waits for a script that has the mapped port, and the test for a line in the log.
+/// As in Testcontainers 2.0, the container waits for a script that contains the mapped port, and the test waits for a
+/// log line.
 #[test]
 fn testcontainers_start_it_as_apaches_and_as_confluents() -> Result<()> {
     if lacks("containers") {

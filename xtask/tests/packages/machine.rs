@@ -1,4 +1,4 @@
-//! The archive and the Debian package, on a throw-away copy of this machine in which its own systemd runs.
+//! Tests of the archive and the Debian package, on a disposable copy of this machine that runs its own systemd.
 
 use std::process::Command;
 
@@ -9,12 +9,12 @@ use serde_json::json;
 use crate::container::{Container, Launch, Network};
 use crate::{lacks, output, packages, typed};
 
-/// The machine need not have sudo, and the tests are root already.
+/// A stand-in for sudo, which may not be installed. The tests already run as root.
 const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then user=$2; shift 2; runuser -u "$user" -- "$@"; else "$@"; fi; }"#;
-/// What systemd needs to start a service with its protections; it gets no device and cannot change the kernel.
+/// The capabilities that systemd needs to start a sandboxed service. It gets no devices and cannot modify the kernel.
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT";
 
-/// The root file system, with all changes in memory.
+/// An overlay of the root file system that keeps all changes in memory.
 struct Overlay(SmallDisk);
 
 impl Drop for Overlay {
@@ -28,8 +28,9 @@ fn on_a_machine(test: impl Fn(&mut Container) -> Result<()>) -> Result<()> {
         return Ok(());
     }
     let (network, folder) = (Network::new(["machine"])?, Folder::new("machine")?);
-    let overlay = Overlay(SmallDisk::mount(folder.path(), 2048).context("no tmpfs")?);
-    // No service of the real machine is started.
+    let overlay =
+        Overlay(SmallDisk::mount(folder.path(), 2048).context("failed to mount a tmpfs")?);
+    // The script removes the host's services, so that none of them starts.
     let script = r#"mkdir upper scratch merged; mount -t overlay -o lowerdir=/,upperdir=upper,workdir=scratch overlay merged
         cp -R "$0" merged/downloads; cd merged; rm -rf etc/fstab etc/systemd/system/* lib/systemd/system/*.target.wants
         printf '[Unit]\nWants=systemd-journald.service\n' > etc/systemd/system/bare.target"#;
@@ -80,14 +81,14 @@ fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> 
         let state = "systemctl show --value -p MainPID -p StatusText ottla";
         let first = machine.sh(state)?;
         ensure!(first.contains("ready"), "{first}");
-        // An exposure below 2.5.
+        // The exposure score must be below 2.5.
         machine.sh("systemd-analyze security --offline=true --threshold=24 /lib/systemd/system/ottla.service")?;
 
         machine.sh(&format!(
             "echo num.partitions=7 >> /etc/ottla/server.properties; dpkg-deb -R ottla_*_{}.deb next
              sed -i 's/^Version:.*/Version: 99/' next/DEBIAN/control; dpkg-deb -Znone -b next; dpkg -i next.deb", crate::PROCESSOR
         ))?;
-        assert_eq!(machine.sh(state)?, first, "an upgrade restarts no node");
+        assert_eq!(machine.sh(state)?, first, "an upgrade must not restart the node");
         machine.sh("systemctl kill --signal=KILL ottla")?;
         machine.wait_for("ottla config describe broker 1 --all | grep '^num.partitions *7'")?;
         assert_eq!(machine.sh(read)?, "hello\n");

@@ -1,7 +1,8 @@
-//! What `cargo xtask dist` makes of the tests' binary, installed and run as docs/install.md says.
+//! Packages the test binary with `cargo xtask dist`, then installs and runs the packages as described in
+//! docs/install.md.
 //!
-//! All runs in namespaces with a network of their own, which needs root; without it the tests are skipped.
-#![allow(clippy::indexing_slicing, reason = "a missing field is a failed test")]
+//! Everything runs in namespaces with an isolated network, which requires root; otherwise the tests are skipped.
+#![allow(clippy::indexing_slicing, reason = "a missing field should fail the test")]
 
 mod chart;
 mod container;
@@ -19,28 +20,28 @@ use ottla_testkit::{note_skip, ottla_binary, peers_folder, run_bounded};
 const LIMIT: Duration = Duration::from_secs(120);
 const PROCESSOR: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
-/// Says so if a test cannot run here.
+/// Returns true, and reports the skip, if the test cannot run on this machine.
 fn lacks(peer: &str) -> bool {
     let test = std::thread::current().name().unwrap_or("?").to_owned();
     let missing = [peer, "containers"]
         .into_iter()
         .find(|peer| !peers_folder().join(peer).join("fetched.lock").exists());
     match missing {
-        Some(peer) => note_skip(&test, peer, "it is not fetched"),
+        Some(peer) => note_skip(&test, peer, "the peer has not been fetched"),
         None if output(Command::new("unshare").args(["--net", "true"])).is_err() => {
-            note_skip(&test, peer, "namespaces need root")
+            note_skip(&test, peer, "namespaces require root")
         }
         None => return false,
     }
     true
 }
 
-/// What a command prints, which must succeed.
+/// Runs a command, which must succeed, and returns its stdout.
 fn output(command: &mut Command) -> Result<String> {
     let ran = run_bounded(command, "", LIMIT)?;
     ensure!(
         ran.code == Some(0),
-        "{command:?} ended with {:?}\n{}{}",
+        "{command:?} exited with {:?}\n{}{}",
         ran.code,
         ran.stdout,
         ran.stderr
@@ -48,7 +49,7 @@ fn output(command: &mut Command) -> Result<String> {
     Ok(ran.stdout)
 }
 
-/// A program of the machine or of the fetched tools.
+/// Returns a command for a program from the fetched tools or the host.
 fn tool(program: &str) -> Command {
     let (tools, helm) = (
         peers_folder().join("containers").display().to_string(),
@@ -67,7 +68,7 @@ fn tool(program: &str) -> Command {
     command
 }
 
-/// The folder with the packages: `OTTLA_PACKAGES`, or one that is made now.
+/// Returns a directory with the packages, which are copied from `OTTLA_PACKAGES` or else built on first use.
 fn packages() -> Result<&'static Path> {
     static MADE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     once(&MADE, "packages", |folder| {
@@ -87,7 +88,7 @@ fn packages() -> Result<&'static Path> {
     })
 }
 
-/// A folder that is filled once for all tests of a run.
+/// Returns a directory that is populated once per test run.
 fn once(
     cell: &'static OnceLock<Result<PathBuf, String>>,
     name: &str,
@@ -103,7 +104,7 @@ fn once(
     made.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-/// The commands of the first block below a heading of docs/install.md.
+/// Returns the commands in the first code block under a heading of docs/install.md.
 fn typed(heading: &str) -> Result<String> {
     let section = include_str!("../../../docs/install.md")
         .split_once(&format!("\n## {heading}\n"))
@@ -113,14 +114,17 @@ fn typed(heading: &str) -> Result<String> {
         .split("```")
         .nth(1)
         .and_then(|block| block.strip_prefix("sh\n"))
-        .context("no commands")?;
+        .context("the section has no shell code block")?;
     Ok(block.replace("amd64", PROCESSOR))
 }
 
 #[test]
 fn the_readme_shows_commands_that_are_typed() -> Result<()> {
     let page = include_str!("../../../docs/install.md");
-    let block = include_str!("../../../README.md").split("```").nth(1).context("no commands")?;
+    let block = include_str!("../../../README.md")
+        .split("```")
+        .nth(1)
+        .context("the README has no code block")?;
     for command in block.lines().skip(1).filter_map(|line| line.split(" #").next()) {
         ensure!(page.contains(command.trim()), "{command}");
     }

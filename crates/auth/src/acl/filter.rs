@@ -1,25 +1,25 @@
-//! Which ACLs a person asks for, or wants to delete.
+//! Filters that select the ACLs to describe or delete.
 
 use super::{Acl, Operation, PatternType, Permission, ResourceType, UnknownName, WILDCARD};
 
-/// Which patterns a filter takes.
+/// How a filter matches resource patterns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// Of any type, with exactly the filter's name.
+    /// Patterns of any type whose name equals the filter's name.
     #[default]
     Any,
-    /// Those that are for a resource with the filter's name: its own, its prefixes, and `*`.
+    /// Patterns that apply to the named resource: its literal name, any prefix of it, and `*`.
     Match,
-    /// Of this type, with exactly the filter's name.
+    /// Patterns of this type whose name equals the filter's name.
     Type(PatternType),
 }
 
 impl PatternFilter {
-    /// From Kafka's code.
+    /// Converts from the protocol code.
     ///
     /// # Errors
     ///
-    /// The code is of a newer Kafka.
+    /// Fails if the code is unknown.
     pub fn from_code(code: i8) -> Result<Self, UnknownName> {
         match code {
             1 => Ok(Self::Any),
@@ -28,7 +28,7 @@ impl PatternFilter {
         }
     }
 
-    /// Kafka's code.
+    /// The protocol code.
     pub const fn code(self) -> i8 {
         match self {
             Self::Any => 1,
@@ -37,7 +37,7 @@ impl PatternFilter {
         }
     }
 
-    /// Whether a filter with this name, or with none, selects the pattern of an ACL.
+    /// Whether a filter with the optional resource name `name` matches an ACL's pattern.
     pub fn matches(self, name: Option<&str>, pattern_type: PatternType, pattern: &str) -> bool {
         match (self, name, pattern_type) {
             (Self::Type(wanted), ..) if wanted != pattern_type => false,
@@ -51,32 +51,32 @@ impl PatternFilter {
     }
 }
 
-/// Which ACLs are meant; `None` takes all.
+/// Selects ACLs. A field that is `None` matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilter {
-    /// Type of the resource.
+    /// The resource type.
     pub resource_type: Option<ResourceType>,
-    /// Name of the resource or the pattern, as `pattern` says.
+    /// The resource name, compared according to `pattern`.
     pub resource_name: Option<String>,
     /// How the name is compared.
     pub pattern: PatternFilter,
-    /// The principal as the ACL writes it. No filter takes `User:*` for all.
+    /// The principal, compared literally: `User:*` is not a wildcard in a filter.
     pub principal: Option<String>,
-    /// The host as the ACL writes it.
+    /// The host, compared literally.
     pub host: Option<String>,
-    /// The operation as the ACL writes it: nothing is implied.
+    /// The operation, compared literally: implied operations do not match.
     pub operation: Option<Operation>,
-    /// Whether the ACL allows or forbids.
+    /// The permission type.
     pub permission: Option<Permission>,
 }
 
-/// Whether a part of a filter takes this value.
+/// Whether a filter field matches `value`.
 fn takes<T: PartialEq + ?Sized>(wanted: Option<&T>, value: &T) -> bool {
     wanted.is_none_or(|wanted| wanted == value)
 }
 
 impl AclFilter {
-    /// Whether the ACL is among them.
+    /// Whether the filter matches `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
         takes(self.resource_type.as_ref(), &acl.resource_type)
             && self.pattern.matches(
@@ -95,7 +95,7 @@ impl AclFilter {
 mod tests {
     use super::*;
 
-    /// Which of a few ACLs of topics a filter with this name takes.
+    /// The sample topic ACLs that match a filter with this name and pattern.
     fn taken(name: Option<&str>, pattern: PatternFilter) -> Vec<String> {
         let acls = [
             (PatternType::Literal, "orders"),

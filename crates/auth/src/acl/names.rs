@@ -1,22 +1,22 @@
-//! The words of an ACL, with Kafka's codes and names.
+//! The enums used in an ACL, with Kafka's codes and names.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A code or a name is none that an ACL can have.
+/// A code or name that is not valid in an ACL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no {kind} `{value}`")]
+#[error("unknown {kind} `{value}`")]
 pub struct UnknownName {
-    /// What was looked for, such as `operation`.
+    /// The kind of value that was expected, such as `operation`.
     pub kind: &'static str,
-    /// The code or the name.
+    /// The unknown code or name.
     pub value: String,
 }
 
-/// Kafka's code of a filter that takes all.
+/// The protocol code for ANY in a filter.
 const ANY: i8 = 1;
 
-/// Whether two names differ in case and underscores alone, which Kafka's tools accept.
+/// Compares two names ignoring case and underscores, as Kafka's tools do.
 fn is_same(a: &str, b: &str) -> bool {
     let letters = |text| str::bytes(text).filter(|&b| b != b'_').map(|b| b.to_ascii_uppercase());
     letters(a).eq(letters(b))
@@ -34,45 +34,45 @@ macro_rules! names {
         }
 
         impl $type {
-            /// All of them, in the order of their codes.
+            /// All variants, ordered by code.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
-            /// Kafka's code.
+            /// The protocol code.
             pub const fn code(self) -> i8 {
                 match self {
                     $(Self::$variant => $code,)+
                 }
             }
 
-            /// The name in capitals, as Kafka's tools print it in an ACL.
+            /// The upper-case name, as Kafka's tools print it in an ACL.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $upper,)+
                 }
             }
 
-            /// The name in capitals and small letters, as Kafka's documentation writes it.
+            /// The CamelCase name, as used in Kafka's documentation.
             pub const fn title(self) -> &'static str {
                 match self {
                     $(Self::$variant => stringify!($variant),)+
                 }
             }
 
-            /// From the code of an ACL.
+            /// Converts from the protocol code in an ACL.
             ///
             /// # Errors
             ///
-            /// The code is of no ACL: it is of a filter, or of a newer Kafka.
+            /// Fails if the code is unknown or valid only in a filter.
             pub fn from_code(code: i8) -> Result<Self, UnknownName> {
                 let found = Self::ALL.iter().find(|one| one.code() == code);
                 found.copied().ok_or_else(|| UnknownName { kind: $kind, value: code.to_string() })
             }
 
-            /// From the code of a filter, in which `None` takes all.
+            /// Converts from the protocol code in a filter. Returns `None` for ANY.
             ///
             /// # Errors
             ///
-            /// The code is of a newer Kafka.
+            /// Fails if the code is unknown.
             pub fn wanted(code: i8) -> Result<Option<Self>, UnknownName> {
                 if code == ANY { Ok(None) } else { Self::from_code(code).map(Some) }
             }
@@ -96,75 +96,75 @@ macro_rules! names {
 }
 
 names! {
-    /// What is protected.
+    /// The type of resource that an ACL protects.
     ResourceType, "resource type";
-    /// A topic, by its name.
+    /// A topic, identified by name.
     Topic = 2, "TOPIC";
-    /// A group, by its id.
+    /// A group, identified by group id.
     Group = 3, "GROUP";
     /// The cluster, whose name is [`CLUSTER_NAME`](crate::CLUSTER_NAME).
     Cluster = 4, "CLUSTER";
-    /// A transactional producer, by its id.
+    /// A transactional id.
     TransactionalId = 5, "TRANSACTIONAL_ID";
-    /// A delegation token, by its id.
+    /// A delegation token, identified by token id.
     DelegationToken = 6, "DELEGATION_TOKEN";
-    /// A user for whom others make delegation tokens, such as `User:alice`.
+    /// A user on whose behalf others create delegation tokens, such as `User:alice`.
     User = 7, "USER";
 }
 
 names! {
-    /// Which names an ACL is for.
+    /// How an ACL's resource name is matched.
     PatternType, "pattern type";
-    /// This name, or all if it is `*`.
+    /// Matches the exact name, or any name if it is `*`.
     Literal = 3, "LITERAL";
-    /// All names that start like this.
+    /// Matches every name with this prefix.
     Prefixed = 4, "PREFIXED";
 }
 
 names! {
-    /// What a client wants to do with a resource.
+    /// An operation on a resource.
     Operation, "operation";
-    /// All of the others.
+    /// All operations.
     All = 2, "ALL";
-    /// Reading records; offsets of a group.
+    /// Read records, or use a group's offsets.
     Read = 3, "READ";
-    /// Writing records.
+    /// Write records.
     Write = 4, "WRITE";
-    /// Creating.
+    /// Create a resource.
     Create = 5, "CREATE";
-    /// Deleting, also of records.
+    /// Delete a resource or its records.
     Delete = 6, "DELETE";
-    /// Changing, such as the number of partitions.
+    /// Alter a resource, for example its partition count.
     Alter = 7, "ALTER";
-    /// Seeing that it exists. Reading, writing, deleting and changing allow it too.
+    /// Describe a resource. Implied by `Read`, `Write`, `Delete` and `Alter`.
     Describe = 8, "DESCRIBE";
-    /// What brokers ask of one another.
+    /// Send inter-broker requests.
     ClusterAction = 9, "CLUSTER_ACTION";
-    /// Seeing its configuration. Changing that allows it too.
+    /// Describe a resource's configuration. Implied by `AlterConfigs`.
     DescribeConfigs = 10, "DESCRIBE_CONFIGS";
-    /// Changing its configuration.
+    /// Alter a resource's configuration.
     AlterConfigs = 11, "ALTER_CONFIGS";
-    /// Idempotent writes; a client that may write to a topic may do that too.
+    /// Produce idempotently. Also granted to a client that may write to any topic.
     IdempotentWrite = 12, "IDEMPOTENT_WRITE";
-    /// Making delegation tokens for another user.
+    /// Create delegation tokens for another user.
     CreateTokens = 13, "CREATE_TOKENS";
-    /// Seeing delegation tokens of another user.
+    /// Describe another user's delegation tokens.
     DescribeTokens = 14, "DESCRIBE_TOKENS";
-    /// Preparing transactions that another program commits (KIP-939).
+    /// Prepare transactions that an external coordinator commits (KIP-939).
     TwoPhaseCommit = 15, "TWO_PHASE_COMMIT";
 }
 
 names! {
-    /// Whether an ACL allows or forbids.
+    /// Whether an ACL allows or denies access.
     Permission, "permission type";
-    /// It forbids, whatever other ACLs allow.
+    /// Denies access, overriding any ACL that allows it.
     Deny = 2, "DENY";
-    /// It allows.
+    /// Allows access.
     Allow = 3, "ALLOW";
 }
 
 impl Operation {
-    /// Whether an ACL that allows this operation allows the other one too.
+    /// Whether an ACL that allows this operation also allows `requested`.
     pub const fn allows(self, wanted: Self) -> bool {
         match wanted {
             Self::Describe => matches!(
@@ -178,7 +178,7 @@ impl Operation {
         }
     }
 
-    /// Whether an ACL that forbids this operation forbids the other one too: nothing is implied.
+    /// Whether an ACL that denies this operation also denies `requested`. Denials imply no other operations.
     pub const fn covers(self, wanted: Self) -> bool {
         matches!(self, Self::All) || self.code() == wanted.code()
     }
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(ResourceType::wanted(2), Ok(Some(ResourceType::Topic)));
         assert_eq!(
             ResourceType::from_code(1).unwrap_err().to_string(),
-            "there is no resource type `1`"
+            "unknown resource type `1`"
         );
         assert!(Permission::wanted(0).is_err());
         assert!(Operation::wanted(16).is_err());

@@ -1,4 +1,4 @@
-//! Rules for one type of resource, ordered so that a single search finds all that are for a name.
+//! The rules for one resource type, sorted so that one search finds all rules that apply to a name.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -7,18 +7,18 @@ use ottla_types::Uuid;
 
 use crate::acl::{Acl, Operation, PatternType, Permission, WILDCARD};
 
-/// An ACL with the id that the cluster's metadata gave it.
+/// An ACL with its id from the cluster metadata.
 pub(super) struct Numbered {
     pub(super) id: Uuid,
     pub(super) acl: Acl,
 }
 
-/// An ACL, with what decides most often beside it and not behind a pointer.
+/// An ACL with its most frequently checked fields stored inline to avoid a pointer dereference.
 #[derive(Clone)]
 struct Rule {
     operation: Operation,
     permission: Permission,
-    /// Whether it is for all hosts.
+    /// Whether the rule applies to all hosts.
     anywhere: bool,
     numbered: Arc<Numbered>,
 }
@@ -29,7 +29,7 @@ impl Rule {
         Self { operation, permission, anywhere: host == WILDCARD, numbered }
     }
 
-    /// Whether the rule says something about this.
+    /// Whether the rule applies to this operation and host.
     fn is_for(&self, operation: Operation, host: &str) -> bool {
         let is_for_operation = match self.permission {
             Permission::Allow => self.operation.allows(operation),
@@ -44,7 +44,7 @@ struct Entry {
     name: Box<str>,
     literal: Vec<Rule>,
     prefixed: Vec<Rule>,
-    /// The entry with the longest prefix that this name begins with, other than itself.
+    /// The index of the entry with the longest prefixed pattern that is a proper prefix of `name`.
     outer: Option<usize>,
 }
 
@@ -53,21 +53,22 @@ struct Entry {
 pub(super) struct Table {
     /// Rules for the name `*`.
     all_names: Vec<Rule>,
-    /// In order of their names.
+    /// Sorted by name.
     entries: Vec<Entry>,
-    /// What all names begin with.
+    /// The common prefix of all names.
     common: Box<str>,
-    /// The next eight letters of each name, close together: nearly all of a search happens in them.
+    /// The first eight bytes of each name after the common prefix, stored contiguously. Most of a search touches only
+    /// these.
     heads: Vec<u64>,
 }
 
-/// The first eight letters as a number, which is in the order of the texts.
+/// Packs the first eight bytes into an integer that sorts like the string.
 fn head(text: &[u8]) -> u64 {
     let bytes = std::array::from_fn(|at| text.get(at).copied().unwrap_or_default());
     u64::from_be_bytes(bytes)
 }
 
-/// What two texts begin with.
+/// The longest common prefix of two strings.
 fn common<'a>(a: &'a str, b: &str) -> &'a str {
     let different = a.char_indices().zip(b.chars()).find(|&((_, a), b)| a != b);
     let end = different.map_or_else(|| a.len().min(b.len()), |((at, _), _)| at);
@@ -75,7 +76,7 @@ fn common<'a>(a: &'a str, b: &str) -> &'a str {
 }
 
 impl Table {
-    /// The rules of a table without the removed ones, and with the added ones.
+    /// Returns a copy of the table with the removals and additions applied.
     pub(super) fn changed(
         &self,
         is_removed: impl Fn(Uuid) -> bool,
@@ -97,7 +98,7 @@ impl Table {
         table
     }
 
-    /// Adds a rule whose name is not before any other.
+    /// Appends a rule. Rules must be pushed in name order.
     fn push(&mut self, numbered: Arc<Numbered>) {
         let name = &numbered.acl.resource_name;
         if self.entries.last().is_none_or(|last| *last.name != **name) {
@@ -111,7 +112,8 @@ impl Table {
         }
     }
 
-    /// Finds the outer entries. Names that begin alike stand together, behind what they begin with.
+    /// Links each entry to its parent. In sorted order, names with a common prefix are contiguous and follow that
+    /// prefix.
     fn link(&mut self) {
         let mut around: Vec<(usize, Box<str>)> = Vec::new();
         for (at, entry) in self.entries.iter_mut().enumerate() {
@@ -123,7 +125,7 @@ impl Table {
         }
     }
 
-    /// Makes the index of a search.
+    /// Builds the search index.
     fn index(&mut self) {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
         self.common = common(&first.name, &last.name).into();
@@ -131,8 +133,8 @@ impl Table {
         self.heads = rests.map(|rest| head(rest.unwrap_or_default())).collect();
     }
 
-    /// The last entry that is not behind this name, and whether it has the same name; `None` also if no name begins
-    /// like this one.
+    /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Also returns `None` if
+    /// `name` lacks the common prefix.
     fn nearest(&self, name: &str) -> Option<(&Entry, bool)> {
         let head = head(name.strip_prefix(&*self.common)?.as_bytes());
         let after = self.heads.partition_point(|&other| other <= head);
@@ -142,7 +144,7 @@ impl Table {
             Ordering::Less => return Some((last, false)),
             Ordering::Greater => {}
         }
-        // Only names with the same eight letters can be behind this one.
+        // Only entries with the same eight-byte head can sort after `name`.
         let same = self.heads.partition_point(|&other| other < head);
         let equal = self.entries.get(same..after)?;
         let after = same.checked_add(equal.partition_point(|entry| *entry.name <= *name))?;
@@ -150,25 +152,25 @@ impl Table {
         Some((last, *last.name == *name))
     }
 
-    /// Whether there is no rule at all.
+    /// Whether the table has no rules.
     pub(super) fn is_empty(&self) -> bool {
         self.all_names.is_empty() && self.entries.is_empty()
     }
 
-    /// Each rule once.
+    /// Iterates over all rules.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         let entries =
             self.entries.iter().flat_map(|entry| entry.literal.iter().chain(&entry.prefixed));
         self.all_names.iter().chain(entries)
     }
 
-    /// Passes on the rules that are for this name, the most specific first, until there is a result.
+    /// Calls `visit` with the rules that apply to `name`, most specific first, until it returns `Some`.
     fn find<'a, T>(
         &'a self,
         name: &str,
         mut look: impl FnMut(&'a [Rule]) -> Option<T>,
     ) -> Option<T> {
-        // Every prefix of the name that has rules is the nearest entry before it, or around that one.
+        // Every prefix of `name` that has rules is either the nearest entry or one of its ancestors.
         let nearest = if self.entries.is_empty() { None } else { self.nearest(name) };
         if let Some((nearest, is_same)) = nearest {
             if is_same && let Some(found) = look(&nearest.literal) {
@@ -188,12 +190,13 @@ impl Table {
         look(&self.all_names)
     }
 
-    /// Whether any rule is for this name, whatever it says.
+    /// Whether any rule applies to `name`, regardless of operation, host and permission type.
     pub(super) fn has_rules_for(&self, name: &str) -> bool {
         self.find(name, |rules| rules.first()).is_some()
     }
 
-    /// The ACL that forbids this. Otherwise `allowed` becomes the most specific that allows it, unless it has one.
+    /// Returns the ACL that denies the operation, if any. Otherwise sets `allowed` to the most specific ACL that allows
+    /// it, unless `allowed` is already set.
     pub(super) fn decide<'a>(
         &'a self,
         name: &str,
@@ -212,7 +215,7 @@ impl Table {
         })
     }
 
-    /// ACLs that say something about this, the most specific first.
+    /// The ACLs that apply to this name, operation and host, most specific first.
     pub(super) fn saying(&self, name: &str, operation: Operation, host: &str) -> Vec<&Acl> {
         let mut acls = Vec::new();
         self.find(name, |rules| {
@@ -223,7 +226,7 @@ impl Table {
         acls
     }
 
-    /// ACLs that name this operation or all; that one allows another does not count.
+    /// The ACLs for `host` that list this operation or `All`. Implied operations are ignored.
     pub(super) fn naming(&self, operation: Operation, host: &str) -> impl Iterator<Item = &Acl> {
         let rules = self.rules().filter(move |rule| {
             rule.operation.covers(operation) && (rule.anywhere || rule.numbered.acl.host == host)
@@ -231,7 +234,7 @@ impl Table {
         rules.map(|rule| &rule.numbered.acl)
     }
 
-    /// Whether this operation is forbidden for all names that a pattern is for.
+    /// Whether the operation is denied for every name that `pattern` matches.
     pub(super) fn forbids_pattern(&self, pattern: &Acl, operation: Operation, host: &str) -> bool {
         self.saying(&pattern.resource_name, operation, host).into_iter().any(|acl| {
             let is_as_wide = match pattern.pattern_type {

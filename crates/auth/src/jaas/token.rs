@@ -1,22 +1,22 @@
-//! Words, quoted texts and signs, as Java's `StreamTokenizer` finds them with Kafka's settings.
+//! A tokenizer equivalent to Java's `StreamTokenizer` with Kafka's settings.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A piece of the text.
+/// A JAAS token.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Token {
-    /// A word, or what was in quotes.
+    /// A word or the contents of a quoted string.
     Text(String),
-    /// A number without quotes, of which Java does not keep the text.
+    /// An unquoted number. Java does not preserve its text.
     Number,
-    /// Any other letter.
+    /// Any other character.
     Sign(char),
 }
 
 pub(super) struct Tokens<'a>(Peekable<Chars<'a>>);
 
-/// Letters that a word can begin with.
+/// Whether a word can start with this character.
 fn begins_word(letter: char) -> bool {
     letter.is_ascii_alphabetic() || matches!(letter, '_' | '$') || letter >= '\u{a0}'
 }
@@ -38,10 +38,10 @@ impl<'a> Tokens<'a> {
         std::iter::from_fn(|| self.0.next_if(|&letter| belongs(letter))).collect()
     }
 
-    /// Goes behind a comment of which the first slash was read.
+    /// Skips a comment whose first slash has been consumed.
     fn skip_comment(&mut self) {
         if self.0.next_if_eq(&'*').is_none() {
-            // With one slash too: Java's tokenizer takes it for the start of a comment unless told otherwise.
+            // A single slash also starts a line comment, as it does by default in Java's tokenizer.
             self.take_while(|letter| !matches!(letter, '\n' | '\r'));
             return;
         }
@@ -54,7 +54,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// What is in quotes of which the first was read. The end of a line ends it too.
+    /// Reads a quoted string after its opening quote. A line break also terminates it.
     fn quoted(&mut self, quote: char) -> String {
         let mut text = String::new();
         while let Some(letter) = self.0.next_if(|letter| !matches!(letter, '\n' | '\r')) {
@@ -67,7 +67,7 @@ impl<'a> Tokens<'a> {
         text
     }
 
-    /// What follows a backslash.
+    /// Reads the escape sequence after a backslash.
     fn escaped(&mut self) -> Option<char> {
         let letter = self.0.next()?;
         let Some(first) = letter.to_digit(8) else {
@@ -82,7 +82,7 @@ impl<'a> Tokens<'a> {
                 _ => letter,
             });
         };
-        // Up to three digits, as long as the letter has no more than eight bits.
+        // An octal escape has up to three digits, as long as the value fits in eight bits.
         let mut code = first;
         for _ in 0..if first <= 3 { 2 } else { 1 } {
             let Some(digit) = self.0.next_if(|next| next.is_digit(8)) else { break };

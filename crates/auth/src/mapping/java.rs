@@ -1,30 +1,31 @@
-//! Regular expressions and replacements as Java applies them.
+//! Regular expression matching and replacement with Java's semantics.
 //!
-//! Only expressions with look-around or back-references backtrack, and only up to a limit; a name that exceeds it gets
-//! no principal. Names longer than [`NAME_MAX`] fit no expression.
+//! Only expressions with look-around or back-references backtrack, and only up to a limit; a name that exceeds the
+//! limit is not mapped to a principal. Names longer than [`NAME_MAX`] match no expression.
 
 use fancy_regex::{Captures, Regex, RegexBuilder};
 
-/// Steps back that one search may take.
+/// The maximum number of backtracking steps per search.
 const BACKTRACK_LIMIT: usize = 100_000;
 
-/// A search was stopped at [`BACKTRACK_LIMIT`]. Another rule must not apply instead: Java would have completed this one.
+/// A search was aborted at [`BACKTRACK_LIMIT`]. The caller must not fall through to the next rule, because Java would
+/// have completed this one.
 #[derive(Debug)]
 pub(super) struct TooComplex;
 
-/// Compiled expressions may take this many bytes.
+/// The maximum size of a compiled expression, in bytes.
 const SIZE_LIMIT: usize = 1 << 20;
 
-/// Longest name in bytes that is searched. To replace every match may take the square of the length: ten seconds for a
-/// name of 64,000 letters and an expression such as `a*b|a`.
+/// The maximum length in bytes of a name to match. Replacing all matches can take quadratic time: ten seconds for a
+/// 64,000-character name and an expression such as `a*b|a`.
 pub(super) const NAME_MAX: usize = 4_096;
 
-/// An expression.
+/// A compiled regular expression.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
-    /// As it is written.
+    /// The expression as written.
     anywhere: Box<Regex>,
-    /// The same, for whole texts.
+    /// The expression anchored at both ends.
     whole: Box<Regex>,
 }
 
@@ -47,7 +48,7 @@ impl Pattern {
         Ok(text.len() <= NAME_MAX && self.whole.is_match(text).map_err(|_| TooComplex)?)
     }
 
-    /// Number of groups in parentheses.
+    /// The number of capture groups.
     fn groups(&self) -> usize {
         self.anywhere.captures_len().saturating_sub(1)
     }
@@ -61,7 +62,7 @@ impl Pattern {
         self.replace(text, replacement, 1)
     }
 
-    /// Java's `replaceAll`: unlike in Rust, an empty match may follow another match at once.
+    /// Java's `replaceAll`: unlike in Rust, an empty match may immediately follow another match.
     pub(super) fn replace_all(
         &self,
         text: &str,
@@ -85,7 +86,7 @@ impl Pattern {
             result.push_str(text.get(copied..whole.start()).unwrap_or_default());
             replacement.append(&found, &mut result);
             copied = whole.end();
-            // After an empty match the search goes on behind the next letter.
+            // After an empty match, resume the search after the next character.
             let skipped = text.get(copied..).and_then(|rest| rest.chars().next());
             from = match skipped {
                 _ if whole.start() < copied => copied,
@@ -98,7 +99,7 @@ impl Pattern {
     }
 }
 
-/// Rewrites Java's `\Q...\E`, between which every character means itself.
+/// Rewrites Java's `\Q...\E` literal sections as escaped text.
 fn escape_quotations(text: &str) -> String {
     let (mut escaped, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('\\') {
@@ -124,20 +125,20 @@ enum Part {
     Name(String),
 }
 
-/// What replaces a match: text with `$1`, `${name}` and backslashes before letters that mean themselves.
+/// A replacement string with `$1` and `${name}` references and backslash escapes.
 #[derive(Clone, Debug)]
 pub(super) struct Replacement(Vec<Part>);
 
 impl Replacement {
-    /// For matches of a pattern. With `keeps_unknown`, a group that the pattern does not have stands for itself, unless
-    /// the pattern has none at all.
+    /// Parses a replacement for `pattern`. With `keeps_unknown`, a reference to a nonexistent group is kept as literal
+    /// text, unless the pattern has no groups at all.
     pub(super) fn new(text: &str, pattern: &Pattern, keeps_unknown: bool) -> Result<Self, String> {
         let groups = pattern.groups();
         let mut parts = Vec::new();
         let mut letters = text.chars().peekable();
         while let Some(letter) = letters.next() {
             let part = match (letter, letters.peek()) {
-                ('\\', None) => return Err("nothing follows its last backslash".into()),
+                ('\\', None) => return Err("the replacement ends with a backslash".into()),
                 ('\\', Some(&escaped)) => {
                     letters.next();
                     Part::Letter(escaped)
@@ -147,23 +148,26 @@ impl Replacement {
                     let name: String =
                         letters.by_ref().take_while(|&letter| letter != '}').collect();
                     if !pattern.anywhere.capture_names().flatten().any(|known| known == name) {
-                        return Err(format!("its expression has no group called `{name}`"));
+                        return Err(format!("the pattern has no group named `{name}`"));
                     }
                     Part::Name(name)
                 }
                 ('$', Some(next)) => {
                     let Some(first) = digit(*next) else {
-                        return Err("after a `$` comes a number, or a name in braces".into());
+                        return Err(
+                            "`$` must be followed by a group number or a group name in braces"
+                                .into(),
+                        );
                     };
                     if first > groups && keeps_unknown && groups > 0 {
                         parts.push(Part::Letter('$'));
                         continue;
                     }
                     if first > groups {
-                        return Err(format!("its expression has no group {first}"));
+                        return Err(format!("the pattern has no group {first}"));
                     }
                     letters.next();
-                    // More digits belong to the number as long as there is such a group.
+                    // Consume more digits as long as they form an existing group number.
                     let mut group = first;
                     while let Some(longer) = letters
                         .peek()
@@ -175,7 +179,7 @@ impl Replacement {
                     }
                     Part::Group(group)
                 }
-                ('$', None) => return Err("nothing follows its last `$`".into()),
+                ('$', None) => return Err("the replacement ends with `$`".into()),
                 _ => Part::Letter(letter),
             };
             parts.push(part);

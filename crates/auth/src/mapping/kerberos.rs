@@ -1,4 +1,4 @@
-//! `sasl.kerberos.principal.to.local.rules`: which name a client of Kerberos has.
+//! `sasl.kerberos.principal.to.local.rules`: maps a Kerberos principal to a short name.
 
 use regex::Regex;
 
@@ -7,25 +7,25 @@ use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "sasl.kerberos.principal.to.local.rules";
 
-/// `RULE:[components:format](expression)s/pattern/replacement/g/L`, of which all after the brackets may be missing.
+/// `RULE:[components:format](expression)s/pattern/replacement/g/L`. Everything after the square brackets is optional.
 const FORM: &str = r"\A(?:(DEFAULT)|RULE:\[(\d*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?)\z";
 
-/// Rules for names such as `kafka/host@REALM`, of which the first that fits is taken.
+/// Mapping rules for names such as `kafka/host@REALM`. The first matching rule applies.
 #[derive(Clone, Debug)]
 pub struct KerberosRules(Vec<Rule>);
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// Of names in this realm, the first part.
+    /// Maps a name in this realm to its first component.
     Default(String),
     Format(Format),
 }
 
 #[derive(Clone, Debug)]
 struct Format {
-    /// Number of parts, without the realm, that a name has to have.
+    /// The number of components a name must have, excluding the realm.
     components: usize,
-    /// Text, and the number of the part that follows it.
+    /// Literal text, each with the index of the component that follows it.
     parts: Vec<(String, Option<usize>)>,
     wanted: Option<Pattern>,
     substitution: Option<(Pattern, Replacement, bool)>,
@@ -33,11 +33,11 @@ struct Format {
 }
 
 impl KerberosRules {
-    /// Parses rules; the configuration has commas between them. `realm` is that of the broker.
+    /// Parses the rules, which are comma-separated in the configuration. `realm` is the broker's default realm.
     ///
     /// # Errors
     ///
-    /// A rule has another form, or its expression cannot be used.
+    /// Fails if a rule is malformed or its regular expression is invalid.
     pub fn parse<'a>(
         realm: &str,
         rules: impl IntoIterator<Item = &'a str>,
@@ -45,14 +45,16 @@ impl KerberosRules {
         let form = Regex::new(FORM).map_err(|error| InvalidRule::new(FORM, error.to_string()))?;
         let parse = |rule: &str| -> Result<Rule, String> {
             let found = form.captures(rule).ok_or(
-                "write `DEFAULT` or `RULE:[1:$1@$0](expression)s/pattern/replacement/`, with `L` or `U` behind it",
+                "expected `DEFAULT` or `RULE:[1:$1@$0](expression)s/pattern/replacement/`, optionally followed \
+                 by `L` or `U`",
             )?;
             let get = |group| found.get(group).map(|found| found.as_str());
             if get(1).is_some() {
                 return Ok(Rule::Default(realm.to_owned()));
             }
-            let components =
-                get(2).and_then(|n| n.parse().ok()).ok_or("there is no number before its colon")?;
+            let components = get(2)
+                .and_then(|n| n.parse().ok())
+                .ok_or("the component count before the colon is missing")?;
             let substitution = match (get(5), get(6)) {
                 (Some(pattern), Some(replacement)) => {
                     let pattern = Pattern::new(pattern)?;
@@ -74,11 +76,11 @@ impl KerberosRules {
         Ok(Self(rules.collect::<Result<_, _>>()?))
     }
 
-    /// The name of the principal.
+    /// Maps `name` to a principal name.
     ///
     /// # Errors
     ///
-    /// No rule fits, or the one that does leaves a `/` or an `@`.
+    /// Fails if no rule matches, or the result still contains `/` or `@`.
     pub fn apply(&self, name: &str) -> Result<String, NoRule> {
         let no_rule = || NoRule { name: name.to_owned(), key: KEY };
         let Some((components, realm)) = name.split_once('@') else { return Ok(name.to_owned()) };
@@ -93,7 +95,7 @@ impl KerberosRules {
 }
 
 impl Rule {
-    /// What the rule makes of the realm and the parts of a name, if it is for them.
+    /// Applies the rule to a name's realm and components. Returns `None` if it does not match.
     fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, TooComplex> {
         let format = match self {
             Self::Default(realm) => {
@@ -123,7 +125,7 @@ impl Rule {
     }
 }
 
-/// Splits a format such as `$1@$0` at its numbers.
+/// Splits a format such as `$1@$0` at its component references.
 fn parts(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>, String> {
     let mut pieces = format.split('$');
     let mut parts = vec![(pieces.next().unwrap_or_default().to_owned(), None)];
@@ -131,8 +133,9 @@ fn parts(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>
         let text = piece.trim_start_matches(|letter: char| letter.is_ascii_digit());
         let number = piece.strip_suffix(text).unwrap_or_default();
         let number = number.parse().ok().filter(|&number: &usize| number <= components);
-        let number =
-            number.ok_or_else(|| format!("after a `$` comes a number up to {components}"))?;
+        let number = number.ok_or_else(|| {
+            format!("`$` must be followed by a number no greater than {components}")
+        })?;
         if let Some((_, part)) = parts.last_mut() {
             *part = Some(number);
         }
@@ -145,7 +148,7 @@ fn parts(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>
 mod tests {
     use super::*;
 
-    /// Rules, a name, and what Kafka 4.3.1 makes of it in realm `R.COM`.
+    /// Rules, an input name, and Kafka 4.3.1's result with default realm `R.COM`.
     const MAPPED: [(&[&str], &str, Option<&str>); 24] = [
         (&["DEFAULT"], "alice@R.COM", Some("alice")),
         (&["DEFAULT"], "alice/host@R.COM", Some("alice")),
@@ -178,7 +181,7 @@ mod tests {
         for (rules, name, expected) in MAPPED {
             let rules_of_kafka = KerberosRules::parse("R.COM", rules.iter().copied());
             let mapped = rules_of_kafka.ok().and_then(|rules| rules.apply(name).ok());
-            assert_eq!(mapped.as_deref(), expected, "{rules:?} of {name}");
+            assert_eq!(mapped.as_deref(), expected, "{rules:?} applied to {name}");
         }
     }
 

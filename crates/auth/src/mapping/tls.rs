@@ -1,17 +1,17 @@
-//! `ssl.principal.mapping.rules`: which name a client has whose certificate says who it is.
+//! `ssl.principal.mapping.rules`: maps a client certificate's distinguished name to a principal name.
 
 use super::java::{Pattern, Replacement};
 use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "ssl.principal.mapping.rules";
 
-/// Rules for names such as `CN=alice,OU=shop`, of which the first that fits is taken.
+/// Mapping rules for names such as `CN=alice,OU=shop`. The first matching rule applies.
 #[derive(Clone, Debug)]
 pub struct TlsNameRules(Vec<Rule>);
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// The name is kept.
+    /// Leaves the name unchanged.
     Default,
     Replace {
         pattern: Pattern,
@@ -20,7 +20,7 @@ enum Rule {
     },
 }
 
-/// Without rules, names are kept.
+/// The default leaves names unchanged.
 impl Default for TlsNameRules {
     fn default() -> Self {
         Self(vec![Rule::Default])
@@ -28,11 +28,12 @@ impl Default for TlsNameRules {
 }
 
 impl TlsNameRules {
-    /// Parses `RULE:pattern/replacement/`, with `L` or `U` behind it, and `DEFAULT`, with commas between them.
+    /// Parses a comma-separated list of rules. Each is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by
+    /// `L` or `U`.
     ///
     /// # Errors
     ///
-    /// A rule has another form, or its expression cannot be used.
+    /// Fails if a rule is malformed or its regular expression is invalid.
     pub fn parse(text: &str) -> Result<Self, InvalidRule> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -51,7 +52,7 @@ impl TlsNameRules {
                 Some(after) => after.trim_start(),
                 None if after.is_empty() => after,
                 None => {
-                    let why = "write `RULE:pattern/replacement/`, with `L` or `U` behind it, or `DEFAULT`";
+                    let why = "expected `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U`";
                     return Err(InvalidRule::new(rest, why));
                 }
             };
@@ -59,11 +60,11 @@ impl TlsNameRules {
         Ok(Self(rules))
     }
 
-    /// The name of the principal.
+    /// Maps `name` to a principal name.
     ///
     /// # Errors
     ///
-    /// No rule fits.
+    /// Fails if no rule matches.
     pub fn apply(&self, name: &str) -> Result<String, NoRule> {
         let no_rule = || NoRule { name: name.to_owned(), key: KEY };
         for rule in &self.0 {
@@ -80,10 +81,10 @@ impl TlsNameRules {
     }
 }
 
-/// A rule without its `RULE:`, and what follows it.
+/// Parses a rule after its `RULE:` prefix. Returns the rule and the remaining input.
 fn replacing(text: &str) -> Result<(Rule, &str), String> {
-    let (pattern, rest) = up_to_slash(text).ok_or("its expression does not end with a `/`")?;
-    let (replacement, rest) = up_to_slash(rest).ok_or("its replacement does not end with a `/`")?;
+    let (pattern, rest) = up_to_slash(text).ok_or("the pattern does not end with `/`")?;
+    let (replacement, rest) = up_to_slash(rest).ok_or("the replacement does not end with `/`")?;
     let letter = rest.get(..1).filter(|letter| ["L", "U"].contains(letter));
     let rest = rest.get(letter.map_or(0, str::len)..).unwrap_or_default();
     let pattern = Pattern::new(pattern)?;
@@ -91,7 +92,7 @@ fn replacing(text: &str) -> Result<(Rule, &str), String> {
     Ok((Rule::Replace { pattern, replacement, case: Case::from_letter(letter) }, rest))
 }
 
-/// The text before and after the first slash that no backslash precedes.
+/// Splits `text` at the first unescaped slash.
 fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     let slash = text.char_indices().find(|&(_, letter)| {
@@ -110,7 +111,7 @@ mod tests {
 
     const DUKE: &str = "CN=Duke,OU=ServiceUsers,O=Org,C=US";
 
-    /// Rules, a name, and what Kafka 4.3.1 makes of it.
+    /// Rules, an input name, and Kafka 4.3.1's result.
     const MAPPED: [(&str, &str, Option<&str>); 22] = [
         ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", DUKE, Some("Duke")),
         ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", "CN=Duke,OU=SME,O=Org", None),
@@ -152,7 +153,7 @@ mod tests {
     fn names_are_mapped_as_by_kafka() {
         for (rules, name, expected) in MAPPED {
             let mapped = TlsNameRules::parse(rules).ok().and_then(|rules| rules.apply(name).ok());
-            assert_eq!(mapped.as_deref(), expected, "{rules} of {name}");
+            assert_eq!(mapped.as_deref(), expected, "{rules} applied to {name}");
         }
         assert_eq!(TlsNameRules::default().apply(DUKE).unwrap(), DUKE);
     }
@@ -177,7 +178,7 @@ mod tests {
         assert_eq!(
             map(r"RULE:(a|aa)+\1(?=b)/x/,DEFAULT", &"a".repeat(100)),
             None,
-            "too many steps"
+            "exceeds the backtrack limit"
         );
     }
 
@@ -185,14 +186,13 @@ mod tests {
     fn errors_say_what_to_do() {
         let error = TlsNameRules::parse("DEFAULT, RULE:(a/b/").unwrap_err();
         assert!(
-            error.to_string().starts_with("the rule `RULE:(a/b/` cannot be used: Parsing error"),
+            error.to_string().starts_with("invalid rule `RULE:(a/b/`: Parsing error"),
             "{error}"
         );
         let rules = TlsNameRules::parse("RULE:a/b/").unwrap();
         assert_eq!(
             rules.apply("CN=x").unwrap_err().to_string(),
-            "no rule makes a principal of `CN=x`: add one to `ssl.principal.mapping.rules`, or `DEFAULT` \
-             at its end"
+            "no rule maps `CN=x` to a principal: add a rule to `ssl.principal.mapping.rules`, or append `DEFAULT`"
         );
     }
 }

@@ -1,6 +1,7 @@
-//! Assertions (RFC 7523): a client proves who it is to an identity provider with a JWT that it signs, instead of a secret.
+//! JWT assertions (RFC 7523): a client authenticates to an identity provider with a JWT that it signs, instead of a
+//! client secret.
 //!
-//! Keys, templates, the time and random bytes come in as arguments.
+//! Keys, templates, the current time and random bytes are passed in as arguments.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use serde_json::{Map, Value};
 use super::grant::form_encoded;
 use super::jwt::BASE64;
 
-/// What an assertion says: Kafka's `sasl.oauthbearer.assertion.claim.*`.
+/// The claims of an assertion: Kafka's `sasl.oauthbearer.assertion.claim.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssertionClaims {
     /// `iss`.
@@ -20,29 +21,29 @@ pub struct AssertionClaims {
     pub subject: Option<String>,
     /// `aud`.
     pub audience: Option<String>,
-    /// For how long it is valid from now on.
+    /// The time from now until the assertion expires (`exp`).
     pub life: Duration,
-    /// For how long it has been valid already, for a provider whose clock is behind.
+    /// How far `nbf` is backdated, to tolerate a provider whose clock is behind.
     pub backdated: Duration,
-    /// Whether it has an id, by which a provider refuses a second use.
+    /// Whether to include a unique id (`jti`), which lets the provider reject replays.
     pub with_id: bool,
 }
 
-/// An assertion that still needs its signature.
+/// An assertion that has not been signed yet.
 #[derive(Debug)]
 pub struct UnsignedAssertion(String);
 
-/// The template of an assertion cannot be used.
+/// The assertion template is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it must be a JSON object with the objects `header` and `payload`")]
+#[error("expected a JSON object containing the objects `header` and `payload`")]
 pub struct InvalidTemplate;
 
 impl AssertionClaims {
-    /// Writes header and claims. As in Kafka, a template overrides issuer, subject and audience, but neither the
-    /// algorithm nor the times.
+    /// Encodes the header and claims. As in Kafka, a template overrides the issuer, subject and audience, but not the
+    /// algorithm or the timestamps.
     ///
     /// # Errors
-    /// The template has another form.
+    /// Fails if the template is malformed.
     pub fn write(
         &self,
         algorithm: &str,
@@ -78,31 +79,31 @@ impl AssertionClaims {
 }
 
 impl UnsignedAssertion {
-    /// What the signature is made of.
+    /// The bytes to sign.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The whole JWT.
+    /// Appends the signature and returns the complete JWT.
     pub fn signed(self, signature: &[u8]) -> Secret {
         format!("{}.{}", self.0, BASE64.encode(signature)).into()
     }
 }
 
-/// The part that an assertion plays in the request for a token.
+/// How an assertion is used in a token request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AssertionRole {
-    /// It is the grant (RFC 7523, section 2.1): Kafka's `JwtBearerJwtRetriever`.
+    /// As the authorization grant (RFC 7523, section 2.1), like Kafka's `JwtBearerJwtRetriever`.
     Grant,
-    /// It replaces the secret of client credentials (section 2.2).
+    /// In place of the client secret in a client credentials grant (section 2.2).
     Credentials {
-        /// Name of the client, which some providers want beside it.
+        /// The client id, which some providers require in addition to the assertion.
         client_id: Option<String>,
     },
 }
 
 impl AssertionRole {
-    /// The body of the request, a form.
+    /// The form-encoded request body.
     pub fn body(&self, assertion: &Secret, scope: Option<&str>) -> Secret {
         let mut fields = match self {
             Self::Grant => vec![

@@ -1,6 +1,7 @@
-//! How a client asks an identity provider for a token: the client credentials of OAuth 2 (RFC 6749, section 4.4).
+//! The OAuth 2 client credentials grant (RFC 6749, section 4.4), with which a client requests a token from an identity
+//! provider.
 //!
-//! Requests and answers are texts; they are sent elsewhere.
+//! This module only builds requests and parses responses; the caller sends them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,29 +10,29 @@ use serde_json::Value;
 
 use super::{OAuthError, shown};
 
-/// With what a client asks.
+/// The credentials for a token request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCredentials {
-    /// Name of the client at the provider.
+    /// The client id registered with the provider.
     pub id: String,
-    /// Its password there.
+    /// The client secret.
     pub secret: Secret,
-    /// What the token is to be good for.
+    /// The requested scope.
     pub scope: Option<String>,
-    /// `sasl.oauthbearer.header.urlencode`: whether all of these are encoded as in forms, as the RFC demands and not every
-    /// provider understands.
+    /// `sasl.oauthbearer.header.urlencode`: whether the id, secret and scope are form-encoded. The RFC requires this,
+    /// but not every provider supports it.
     pub url_encoded: bool,
 }
 
 impl ClientCredentials {
-    /// The header `Authorization`.
+    /// The value of the `Authorization` header.
     pub fn authorization(&self) -> Secret {
         let secret = Secret::from(self.encoded(self.secret.expose()));
         let pair = Secret::from(format!("{}:{}", self.encoded(&self.id), secret.expose()));
         format!("Basic {}", STANDARD.encode(pair.expose())).into()
     }
 
-    /// The body, a form.
+    /// The request body, an HTML form.
     pub fn body(&self) -> String {
         let scope = self.scope.as_deref().map(|scope| format!("&scope={}", self.encoded(scope)));
         format!("grant_type=client_credentials{}", scope.unwrap_or_default())
@@ -42,7 +43,7 @@ impl ClientCredentials {
     }
 }
 
-/// As Java's `URLEncoder` writes it.
+/// Encodes `text` as Java's `URLEncoder` does.
 pub(super) fn form_encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -57,22 +58,22 @@ pub(super) fn form_encoded(text: &str) -> String {
     out
 }
 
-/// The token in a provider's answer.
+/// Extracts the access token from a provider's response.
 ///
 /// # Errors
 ///
-/// There is none. The text says nothing else of the answer, which may be secret.
+/// Fails if the response contains no token. The error does not quote the response, which may contain secrets.
 pub fn granted_token(answer: &[u8]) -> Result<Secret, OAuthError> {
     let answer: Value = serde_json::from_slice(answer)
-        .map_err(|_| OAuthError::Answer("it is no JSON".to_owned()))?;
+        .map_err(|_| OAuthError::Answer("the body is not valid JSON".to_owned()))?;
     let token = answer.get("access_token").and_then(Value::as_str).map(str::trim);
     token
         .filter(|token| !token.is_empty())
         .map(Secret::from)
-        .ok_or_else(|| OAuthError::Answer("it has no `access_token`".to_owned()))
+        .ok_or_else(|| OAuthError::Answer("`access_token` is missing".to_owned()))
 }
 
-/// What a provider says in an answer that grants nothing (RFC 6749, section 5.2), if it says it in a known way.
+/// Extracts the reason from a provider's error response (RFC 6749, section 5.2), if the format is recognized.
 pub fn grant_refusal(answer: &[u8]) -> Option<String> {
     let answer: Value = serde_json::from_slice(answer).ok()?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str).map(shown);

@@ -1,4 +1,4 @@
-//! A JWT in its parts. What its claims mean is decided by those who accept it.
+//! JWT parsing. The validators interpret the claims.
 
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::OAuthError;
 
-/// Base64 of URLs, with or without padding.
+/// URL-safe Base64, with or without padding.
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new()
@@ -17,36 +17,36 @@ pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// A token that was taken apart, and not checked.
+/// A parsed but unverified token.
 pub(super) struct Jwt<'a> {
     pub(super) header: Map<String, Value>,
     pub(super) claims: Claims,
-    /// What the signature is for.
+    /// The encoded header and payload, which the signature covers.
     pub(super) signed: &'a str,
     pub(super) signature: Vec<u8>,
 }
 
 impl<'a> Jwt<'a> {
     pub(super) fn parse(token: &'a str) -> Result<Self, OAuthError> {
-        let malformed = || OAuthError::token("it is no JWT of three parts in base64");
+        let malformed = || OAuthError::token("not a JWT with three Base64-encoded parts");
         let (signed, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
         let object = |part| {
             let bytes = BASE64.decode(part).map_err(|_| malformed())?;
             serde_json::from_slice(&bytes)
-                .map_err(|_| OAuthError::token("a part of it is no JSON object"))
+                .map_err(|_| OAuthError::token("the header or payload is not a JSON object"))
         };
         let signature = BASE64.decode(signature).map_err(|_| malformed())?;
         Ok(Self { header: object(header)?, claims: Claims(object(claims)?), signed, signature })
     }
 
-    /// A text in the header.
+    /// The value of a string header parameter.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.header.get(name).and_then(Value::as_str)
     }
 }
 
-/// What a token says.
+/// The claims of a token.
 pub(super) struct Claims(pub(super) Map<String, Value>);
 
 impl Claims {
@@ -54,27 +54,27 @@ impl Claims {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
-    /// A text that has to be there and not be blank.
+    /// Returns a required, non-blank string claim.
     pub(super) fn text(&self, name: &str) -> Result<&str, OAuthError> {
         let text = self.get(name).and_then(Value::as_str);
         text.filter(|text| !text.trim().is_empty())
-            .ok_or_else(|| OAuthError::token(format!("its claim `{name}` is no text, or missing")))
+            .ok_or_else(|| OAuthError::token(format!("claim `{name}` is missing or not a string")))
     }
 
-    /// Seconds since 1970, which may have a fraction.
+    /// Returns a time claim in seconds since the Unix epoch, possibly fractional.
     pub(super) fn seconds(&self, name: &str) -> Result<Option<f64>, OAuthError> {
         let value = self.get(name).map(|value| {
             value
                 .as_f64()
-                .ok_or_else(|| OAuthError::token(format!("its claim `{name}` is no number")))
+                .ok_or_else(|| OAuthError::token(format!("claim `{name}` is not a number")))
         });
         value.transpose()
     }
 
-    /// Texts of a list, or the one that stands there instead.
+    /// Returns a claim that is either a list of strings or a single string.
     pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>, OAuthError> {
         let error = || {
-            OAuthError::token(format!("its claim `{name}` is neither a text nor a list of them"))
+            OAuthError::token(format!("claim `{name}` is neither a string nor a list of strings"))
         };
         match self.get(name) {
             None => Ok(Vec::new()),
@@ -87,11 +87,8 @@ impl Claims {
     }
 }
 
-/// Seconds since 1970 as a moment.
+/// Converts seconds since the Unix epoch to a timestamp.
 pub(super) fn moment(seconds: f64) -> WallTime {
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "what is too large becomes the end of time"
-    )]
+    #[expect(clippy::cast_possible_truncation, reason = "out-of-range values saturate")]
     WallTime::from_millis((seconds * 1_000.0).round() as i64)
 }

@@ -1,4 +1,4 @@
-//! Public keys of the server that makes tokens (RFC 7517), and signatures by them.
+//! The identity provider's public keys (JWKS, RFC 7517) and signature verification.
 
 use std::fmt;
 
@@ -14,9 +14,9 @@ use serde_json::Value;
 use super::jwt::{BASE64, Jwt};
 use super::{OAuthError, shown};
 
-/// The document has no keys.
+/// The document is not a valid JWKS.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no JWKS document: {0}")]
+#[error("invalid JWKS document: {0}")]
 pub struct InvalidKeys(String);
 
 /// A JWKS document.
@@ -26,7 +26,7 @@ pub struct JsonWebKeys(Vec<Key>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Key {
     id: Option<String>,
-    /// The only algorithm that the key is for, if it says so.
+    /// The algorithm the key is restricted to, if any.
     algorithm: Option<String>,
     material: Material,
 }
@@ -37,12 +37,12 @@ enum Material {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// A point, as 4, x and y.
+    /// An uncompressed point: 0x04, x and y.
     P256(Vec<u8>),
     P384(Vec<u8>),
 }
 
-/// Public, but long.
+/// Prints only the key type: the key is public, but long.
 impl fmt::Debug for Material {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -54,40 +54,40 @@ impl fmt::Debug for Material {
 }
 
 impl JsonWebKeys {
-    /// Parses a document. Keys that are not for signatures that can be checked here are left out.
+    /// Parses a JWKS document. Skips keys that are not signing keys or have an unsupported type.
     ///
     /// # Errors
     ///
-    /// It is no JSON, or has no list `keys`.
+    /// Fails if the document is not valid JSON or has no `keys` array.
     pub fn parse(text: &str) -> Result<Self, InvalidKeys> {
         let document: Value =
             serde_json::from_str(text).map_err(|error| InvalidKeys(error.to_string()))?;
         let keys = document.get("keys").and_then(Value::as_array);
-        let keys = keys.ok_or_else(|| InvalidKeys("there is no list `keys`".into()))?;
+        let keys = keys.ok_or_else(|| InvalidKeys("the `keys` array is missing".into()))?;
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
     }
 
-    /// Number of keys that can be used.
+    /// The number of usable keys.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no key can be used.
+    /// Whether there are no usable keys.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Checks a token's signature.
+    /// Verifies a token's signature.
     pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), OAuthError> {
         let (algorithm, mut keys) = self.fitting(jwt)?;
         if keys.any(|key| key.material.verify(algorithm, jwt.signed.as_bytes(), &jwt.signature)) {
             Ok(())
         } else {
-            Err(OAuthError::token("its signature is wrong"))
+            Err(OAuthError::token("signature verification failed"))
         }
     }
 
-    /// The algorithm of a token, and the keys that may have signed it, of which there is one at least.
+    /// Returns the token's algorithm and the keys that may have signed it. On success there is at least one.
     pub(super) fn fitting<'a>(
         &'a self,
         jwt: &'a Jwt<'_>,
@@ -96,12 +96,12 @@ impl JsonWebKeys {
         if !Key::ALGORITHMS.contains(&algorithm) {
             let known = Key::ALGORITHMS.join(", ");
             return Err(OAuthError::token(format!(
-                "it is signed with the algorithm `{}`, and not with one of {known}",
+                "unsupported signature algorithm `{}`; expected one of {known}",
                 shown(algorithm)
             )));
         }
         if jwt.header.contains_key("crit") {
-            return Err(OAuthError::token("it demands an extension that is not known (`crit`)"));
+            return Err(OAuthError::token("the header requires an unsupported extension (`crit`)"));
         }
         let id = jwt.header("kid");
         let fits = move |key: &&Key| {
@@ -111,7 +111,7 @@ impl JsonWebKeys {
         };
         let mut keys = self.0.iter().filter(fits).peekable();
         if keys.peek().is_none() {
-            return Err(OAuthError::UnknownKey(shown(id.unwrap_or("without a name"))));
+            return Err(OAuthError::UnknownKey(shown(id.unwrap_or("(no key id)"))));
         }
         Ok((algorithm, keys))
     }
@@ -133,7 +133,7 @@ impl Key {
         };
         let material = match (text("kty")?, text("crv")) {
             ("RSA", _) => {
-                // Some servers write a leading zero, which the check of signatures refuses.
+                // Some providers include a leading zero byte, which signature verification rejects.
                 let trim =
                     |bytes: Vec<u8>| bytes.into_iter().skip_while(|&byte| byte == 0).collect();
                 Material::Rsa { modulus: trim(bytes("n")?), exponent: trim(bytes("e")?) }
@@ -151,7 +151,7 @@ impl Key {
 }
 
 impl Material {
-    /// Whether signatures of this algorithm are made with such keys.
+    /// Whether this key type supports `algorithm`.
     fn is_for(&self, algorithm: &str) -> bool {
         match self {
             Self::Rsa { .. } => rsa(algorithm).is_some(),

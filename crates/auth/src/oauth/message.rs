@@ -1,4 +1,4 @@
-//! The client's first message: a token, and extensions for the broker.
+//! The client's initial response: a token and SASL extensions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,21 +7,21 @@ use ottla_types::Secret;
 
 use super::{OAuthError, OAuthToken};
 
-/// What stands between the parts of a message, and ends it.
+/// Separates the parts of a message and terminates it.
 const SEPARATOR: char = '\u{1}';
 
-/// What a client sends. The server's answer is empty, unless it [refuses](OAuthError::answer) the token.
+/// The client's initial response. The server's reply is empty unless it [rejects](OAuthError::answer) the token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OAuthMessage {
-    /// Whom the client wants to act as; usually empty.
+    /// The authorization id; usually empty.
     pub acts_as: String,
-    /// The token.
+    /// The bearer token.
     pub token: Secret,
-    /// Names of letters, with printable values.
+    /// SASL extensions. Names consist of ASCII letters and values are printable.
     pub extensions: BTreeMap<String, String>,
 }
 
-/// With the names of extensions alone: what a client calls an extension may be its token.
+/// Prints only the extension names, because a client may put its token in an extension value.
 impl fmt::Debug for OAuthMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { acts_as, token, extensions } = self;
@@ -48,28 +48,26 @@ fn is_token(text: &str) -> bool {
 }
 
 impl OAuthMessage {
-    /// For a client.
+    /// Creates a client message.
     ///
     /// # Errors
     ///
-    /// An extension or the token has letters that cannot be sent.
+    /// Fails if the token or an extension contains invalid characters.
     pub fn new(token: Secret, extensions: BTreeMap<String, String>) -> Result<Self, OAuthError> {
         if !is_token(token.expose()) {
-            return Err(OAuthError::Message(
-                "the token is empty, or has letters that no token has",
-            ));
+            return Err(OAuthError::Message("the token is empty or contains invalid characters"));
         }
         let is_valid =
             |(name, value): (&String, &String)| name != "auth" && is_extension(name, value);
         if !extensions.iter().all(is_valid) {
             return Err(OAuthError::Message(
-                "an extension needs a name of letters, other than `auth`, and a printable value",
+                "an extension must have an alphabetic name other than `auth` and a printable value",
             ));
         }
         Ok(Self { acts_as: String::new(), token, extensions })
     }
 
-    /// The bytes to send.
+    /// Serializes the message.
     pub fn to_bytes(&self) -> Vec<u8> {
         let acts_as = if self.acts_as.is_empty() { "" } else { "a=" };
         let mut message = format!("n,{acts_as}{},{SEPARATOR}", self.acts_as);
@@ -81,48 +79,52 @@ impl OAuthMessage {
         message.into_bytes()
     }
 
-    /// Reads what a client sent.
+    /// Parses a client message.
     ///
     /// # Errors
     ///
-    /// The message is malformed.
+    /// Fails if the message is malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, OAuthError> {
-        let text = std::str::from_utf8(bytes).map_err(|_| OAuthError::Message("it is no text"))?;
-        let (header, pairs) =
-            text.split_once(SEPARATOR).ok_or(OAuthError::Message("it has one part only"))?;
+        let text =
+            std::str::from_utf8(bytes).map_err(|_| OAuthError::Message("not valid UTF-8"))?;
+        let (header, pairs) = text
+            .split_once(SEPARATOR)
+            .ok_or(OAuthError::Message("no separator after the header"))?;
         let acts_as = header
             .strip_prefix("n,")
             .and_then(|rest| rest.strip_suffix(','))
             .and_then(|name| if name.is_empty() { Some("") } else { name.strip_prefix("a=") })
-            .ok_or(OAuthError::Message("it has to begin with `n,,`"))?;
-        // One ends the last part, and one the message.
+            .ok_or(OAuthError::Message("it must start with `n,,`"))?;
+        // One separator ends the last pair and another ends the message.
         let pairs = pairs.strip_suffix(SEPARATOR).and_then(|rest| rest.strip_suffix(SEPARATOR));
-        let pairs = pairs.ok_or(OAuthError::Message("it has no end"))?;
+        let pairs = pairs.ok_or(OAuthError::Message("the terminating separators are missing"))?;
         let mut extensions = BTreeMap::new();
         for pair in pairs.split(SEPARATOR) {
             let (name, value) = pair
                 .split_once('=')
                 .filter(|(name, value)| is_extension(name, value))
-                .ok_or(OAuthError::Message("a part is no name with a printable value"))?;
+                .ok_or(OAuthError::Message(
+                    "expected `name=value` with an alphabetic name and a printable value",
+                ))?;
             extensions.insert(name.to_owned(), value.to_owned());
         }
         let authentication = extensions.remove("auth").map(Secret::from);
-        let authentication = authentication.ok_or(OAuthError::Message("it has no token"))?;
+        let authentication = authentication.ok_or(OAuthError::Message("the token is missing"))?;
         let token = authentication
             .expose()
             .split_once(' ')
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map(|(_, token)| token.trim_start_matches(' '))
             .filter(|token| is_token(token))
-            .ok_or(OAuthError::Message("its authentication is not `Bearer` and a token"))?;
+            .ok_or(OAuthError::Message("`auth` must be `Bearer` followed by a token"))?;
         Ok(Self { acts_as: acts_as.to_owned(), token: token.into(), extensions })
     }
 
-    /// Checks that the client wants to be the one that its token is for.
+    /// Checks that the authorization id, if any, matches the token's principal.
     ///
     /// # Errors
     ///
-    /// It wants to be another.
+    /// Fails if they differ.
     pub fn check_user(&self, token: &OAuthToken) -> Result<(), OAuthError> {
         let is_same = self.acts_as.is_empty() || self.acts_as == token.user;
         if is_same { Ok(()) } else { Err(OAuthError::OtherUser) }

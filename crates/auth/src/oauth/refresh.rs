@@ -1,43 +1,43 @@
-//! When the keys of an identity provider are fetched: regularly, again after a failure, and soon after a token that is
-//! signed with an unknown one. Nothing is fetched here.
+//! Schedules JWKS refreshes: periodically, after a failure, and soon after a token signed with an unknown key arrives.
+//! The caller does the fetching.
 
 use std::time::Duration;
 
 use ottla_types::MonoTime;
 
-/// How often keys are fetched, after the settings `sasl.oauthbearer.jwks.endpoint.*`.
+/// JWKS refresh timing, from the `sasl.oauthbearer.jwks.endpoint.*` configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefreshTimes {
     /// `refresh.ms`.
     pub interval: Duration,
-    /// `retry.backoff.ms`: the pause after a first failure, doubled with each further one.
+    /// `retry.backoff.ms`: the backoff after the first failure, doubled after each further failure.
     pub retry_first: Duration,
     /// `retry.backoff.max.ms`.
     pub retry_max: Duration,
 }
 
-/// Pause after a fetch that a token has caused. It is doubled if the provider still had the same keys, so that clients
-/// with invented keys cause one fetch in a minute at most.
+/// The initial cooldown after a fetch. It doubles whenever a token triggers a fetch that returns unchanged keys, so
+/// that clients with bogus key ids cause at most one fetch per minute.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// As long as Kafka waits before it looks again for the same key.
+/// Matches how long Kafka waits before looking up the same missing key again.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Decides when the keys are fetched next.
+/// Schedules the next JWKS fetch.
 #[derive(Clone, Debug)]
 pub struct KeyRefresh {
     times: RefreshTimes,
     due: MonoTime,
     /// Failures since the last success.
     failures: u32,
-    /// Whether a token has brought the next fetch forward.
+    /// Whether a token with an unknown key has expedited the next fetch.
     is_hurried: bool,
     pause: Duration,
-    /// Before this time no token brings the next fetch forward.
+    /// Tokens cannot trigger a fetch before this time.
     calm_until: MonoTime,
 }
 
 impl KeyRefresh {
-    /// The first fetch is due at once.
+    /// Creates a schedule whose first fetch is due immediately.
     pub const fn new(times: RefreshTimes, now: MonoTime) -> Self {
         let (failures, is_hurried) = (0, false);
         Self { times, due: now, failures, is_hurried, pause: PAUSE_FIRST, calm_until: now }
@@ -48,10 +48,10 @@ impl KeyRefresh {
         self.due
     }
 
-    /// A token is signed with an unknown key. Returns when the next fetch is due now.
+    /// Expedites the next fetch because a token is signed with an unknown key. Returns the new due time.
     pub fn hurry(&mut self, now: MonoTime) -> MonoTime {
         let sooner = now.max(self.calm_until);
-        // A provider that is down is asked again soon anyway, and no sooner because of a client.
+        // If the provider is down, a retry is already scheduled, and clients must not shorten its backoff.
         if self.failures == 0 && sooner < self.due {
             self.due = sooner;
             self.is_hurried = true;
@@ -59,7 +59,7 @@ impl KeyRefresh {
         self.due
     }
 
-    /// The keys were fetched, and differ from those before or not.
+    /// Records a successful fetch. `differ` is whether the keys changed.
     pub fn fetched(&mut self, differ: bool, now: MonoTime) {
         self.pause = match (differ, self.is_hurried) {
             (true, _) => PAUSE_FIRST,
@@ -71,7 +71,7 @@ impl KeyRefresh {
         self.due = now.after(self.times.interval);
     }
 
-    /// The keys could not be fetched. Returns how often that has happened since the last success.
+    /// Records a failed fetch. Returns the number of consecutive failures.
     pub fn failed(&mut self, now: MonoTime) -> u32 {
         let doubled = 2_u32.saturating_pow(self.failures);
         let pause = self.times.retry_first.saturating_mul(doubled).min(self.times.retry_max);
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(refresh.hurry(at(101)), at(100));
         refresh.fetched(true, at(101));
         assert_eq!(refresh.due(), at(3701));
-        // The next one follows after a second.
+        // The next expedited fetch waits for the one-second cooldown.
         assert_eq!(refresh.hurry(at(101)), at(102));
     }
 
@@ -117,7 +117,7 @@ mod tests {
         refresh.fetched(true, at(0));
         let mut fetches = Vec::new();
         for second in 1..600 {
-            // Many clients, all the time.
+            // Clients present unknown keys continuously.
             if refresh.hurry(at(second)) <= at(second) {
                 refresh.fetched(false, at(second));
                 fetches.push(second);
@@ -125,7 +125,7 @@ mod tests {
         }
         assert_eq!(fetches[..7], [1, 3, 7, 15, 31, 63, 123]);
         assert_eq!(fetches.len(), 14);
-        // A key that was there in the end makes the pause short again.
+        // A fetch that returns new keys resets the cooldown.
         refresh.fetched(true, at(600));
         assert_eq!(refresh.hurry(at(600)), at(601));
     }

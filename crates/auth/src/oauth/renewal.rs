@@ -1,4 +1,4 @@
-//! How long a client keeps its token, and how it goes on when it gets none, by the rules of Kafka's clients.
+//! Client-side token refresh and login retry timing, following Kafka's clients.
 
 use std::time::Duration;
 
@@ -7,40 +7,40 @@ use ottla_types::{Secret, WallTime};
 use super::OAuthError;
 use super::jwt::{Jwt, moment};
 
-/// The time for which a token is valid, as it says itself. Its signature is the broker's business.
+/// A token's validity period according to its claims. Only the broker verifies the signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TokenLife {
-    /// When it was made.
+    /// The time the token was issued.
     pub issued: Option<WallTime>,
-    /// Until when it is valid.
+    /// The expiration time.
     pub expires: WallTime,
 }
 
 impl TokenLife {
-    /// Reads a token.
+    /// Reads the validity period from a token.
     ///
     /// # Errors
     ///
-    /// It is no JWT, or has no time of expiry.
+    /// Fails if the token is not a JWT or has no expiration time.
     pub fn of(token: &Secret) -> Result<Self, OAuthError> {
         let jwt = Jwt::parse(token.expose())?;
         let expires = jwt.claims.seconds("exp")?;
-        let expires = expires.ok_or_else(|| OAuthError::token("its claim `exp` is missing"))?;
+        let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
         let issued = jwt.claims.seconds("iat")?.map(moment);
         Ok(Self { issued, expires: moment(expires) })
     }
 }
 
-/// When a client gets its next token, after the settings `sasl.login.refresh.*`.
+/// When a client refreshes its token, from the `sasl.login.refresh.*` configs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TokenRenewal {
-    /// `window.factor`: the share of a token's life after which the next one is fetched.
+    /// `window.factor`: the fraction of a token's lifetime after which it is refreshed.
     pub window_factor: f64,
-    /// `window.jitter`: the largest share that chance adds to that.
+    /// `window.jitter`: the maximum random jitter added to that fraction.
     pub window_jitter: f64,
-    /// `min.period.seconds`: the shortest time between two tokens.
+    /// `min.period.seconds`: the minimum time between refreshes.
     pub min_period: Duration,
-    /// `buffer.seconds`: the time before the end in which the next one is there already.
+    /// `buffer.seconds`: the minimum remaining lifetime at which a token is refreshed.
     pub buffer: Duration,
 }
 
@@ -57,12 +57,12 @@ impl Default for TokenRenewal {
 }
 
 impl TokenRenewal {
-    /// Pause after a renewal that has failed, and before that of a token that has expired.
+    /// The delay after a failed refresh, and before refreshing a token that has already expired.
     pub const AFTER_FAILURE: Duration = Duration::from_secs(10);
-    /// Also a provider whose tokens end at once is not asked without a pause.
+    /// Prevents a busy loop if the provider's tokens expire immediately.
     const SHORTEST: Duration = Duration::from_secs(1);
 
-    /// How long to wait now before the next token is fetched; `chance` is a random number from 0 to 1.
+    /// Returns the delay until the next refresh. `chance` is a random number between 0 and 1.
     pub fn wait(&self, life: TokenLife, now: WallTime, chance: f64) -> Duration {
         if life.expires < now {
             return Self::AFTER_FAILURE;
@@ -70,7 +70,7 @@ impl TokenRenewal {
         let share = self.window_factor + self.window_jitter * chance;
         let share = if share.is_nan() { 0.0 } else { share.clamp(0.0, 1.0) };
         let left = between(now, life.expires);
-        // A short life has no room for the other two settings.
+        // The remaining lifetime is too short to honor the minimum period and the buffer.
         if left < self.min_period + self.buffer {
             return left.mul_f64(share).max(Self::SHORTEST);
         }
@@ -80,18 +80,18 @@ impl TokenRenewal {
     }
 }
 
-/// Time from one moment to a later one.
+/// The time from `from` to `to`, or zero if `to` is earlier.
 fn between(from: WallTime, to: WallTime) -> Duration {
     let millis = to.as_millis().saturating_sub(from.as_millis());
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// How often a client asks for a token, after the settings `sasl.login.retry.backoff.*`.
+/// The retry policy for token requests, from the `sasl.login.retry.backoff.*` configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoginRetry {
-    /// `ms`: the pause after a first failure, doubled with each further one.
+    /// `ms`: the backoff after the first failure, doubled after each further failure.
     pub first: Duration,
-    /// `max.ms`: the time for all attempts together.
+    /// `max.ms`: the total time allowed for all attempts.
     pub total: Duration,
 }
 
@@ -103,7 +103,7 @@ impl Default for LoginRetry {
 }
 
 impl LoginRetry {
-    /// The pause after so many failures; `None` if there is no time for another attempt.
+    /// Returns the backoff after `failures` failures, or `None` if no time is left for another attempt.
     pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let left = self.total.saturating_sub(since_first);
@@ -117,7 +117,7 @@ mod tests {
 
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
-    /// Seconds until the renewal of a token that is so old and valid for so long from now.
+    /// Seconds until the refresh of a token that is `age` seconds old and expires in `left` seconds.
     fn wait(age: u64, left: u64, chance: f64) -> u64 {
         let issued = Some(NOW.minus(Duration::from_secs(age)));
         let life = TokenLife { issued, expires: NOW.plus(Duration::from_secs(left)) };
@@ -129,11 +129,11 @@ mod tests {
         for (age, left, chance, expected) in [
             (0, 3600, 0.0, 2880),
             (0, 3600, 1.0, 3060),
-            // Never in the last five minutes.
+            // Never within the last five minutes.
             (0, 1000, 1.0, 700),
-            // Nor sooner than after a minute.
+            // Never sooner than one minute from now.
             (3500, 400, 0.0, 60),
-            // Both together do not fit.
+            // The lifetime is too short for both limits.
             (0, 300, 0.0, 240),
             (0, 10, 0.5, 8),
             (100, 0, 0.0, 1),

@@ -1,4 +1,4 @@
-//! Signed tokens, by the rules of Kafka's validator for brokers.
+//! Validates signed tokens, following the rules of Kafka's broker-side validator.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,18 +8,19 @@ use ottla_types::WallTime;
 use super::jwt::{Claims, Jwt, moment};
 use super::{JsonWebKeys, OAuthError, OAuthToken};
 
-/// How the broker checks signed tokens, after the keys `sasl.oauthbearer.*`.
+/// The broker's validator for signed tokens, configured by `sasl.oauthbearer.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedTokens {
-    /// `expected.audience`: a token needs one of them. Without any, a token that names an audience is refused.
+    /// `expected.audience`: a token must name one of these. If the list is empty, a token that names an audience is
+    /// rejected.
     pub audiences: Vec<String>,
-    /// `expected.issuer`: who has to have made the token.
+    /// `expected.issuer`: the required issuer.
     pub issuer: Option<String>,
     /// `scope.claim.name`.
     pub scope_claim: String,
-    /// `sub.claim.name`: the claim that has the name of the principal.
+    /// `sub.claim.name`: the claim that contains the principal name.
     pub user_claim: String,
-    /// `clock.skew.seconds`: by how much clocks may differ.
+    /// `clock.skew.seconds`: the tolerated clock skew.
     pub clock_skew: Duration,
 }
 
@@ -37,11 +38,11 @@ impl Default for SignedTokens {
 }
 
 impl SignedTokens {
-    /// Checks a token.
+    /// Validates a token.
     ///
     /// # Errors
     ///
-    /// No key fits (fetch the keys again), the signature is wrong, or a claim is not as it has to be.
+    /// Fails if no key matches (the caller should refresh the keys), or the signature or a claim is invalid.
     pub fn check(
         &self,
         token: &str,
@@ -53,7 +54,8 @@ impl SignedTokens {
         self.check_claims(&jwt.claims, now)
     }
 
-    /// Whether a token would be valid if its key were among the known ones: then the keys should be fetched again.
+    /// Whether the token is signed with an unknown key but has valid claims, in which case the keys should be
+    /// refreshed.
     pub fn lacks_key(&self, token: &str, keys: &JsonWebKeys, now: WallTime) -> bool {
         Jwt::parse(token.trim()).is_ok_and(|jwt| {
             matches!(keys.fitting(&jwt), Err(OAuthError::UnknownKey(_)))
@@ -68,7 +70,7 @@ impl SignedTokens {
             audiences.iter().any(|audience| self.audiences.iter().any(|a| a == audience));
         if !is_meant && (claims.get("aud").is_some() || !self.audiences.is_empty()) {
             return Err(OAuthError::token(format!(
-                "it is for {audiences:?}, and `sasl.oauthbearer.expected.audience` is {:?}",
+                "the audience is {audiences:?}, but `sasl.oauthbearer.expected.audience` is {:?}",
                 self.audiences
             )));
         }
@@ -76,12 +78,12 @@ impl SignedTokens {
             && claims.text("iss")? != issuer
         {
             return Err(OAuthError::token(
-                "its issuer is another than `sasl.oauthbearer.expected.issuer`",
+                "the issuer does not match `sasl.oauthbearer.expected.issuer`",
             ));
         }
         let user = claims.text(&self.user_claim)?.trim().to_owned();
         let mut scope = BTreeSet::new();
-        // As in Kafka, a text is one part of the scope, and parts are neither blank nor there twice.
+        // As in Kafka, a string claim is a single scope value, and values must not be blank or duplicated.
         let parts = if claims.get(&self.scope_claim).is_some_and(|v| v.is_string() || v.is_array())
         {
             claims.texts(&self.scope_claim)?
@@ -90,28 +92,28 @@ impl SignedTokens {
         };
         for part in parts {
             if part.trim().is_empty() || !scope.insert(part.trim().to_owned()) {
-                return Err(OAuthError::token("a part of its scope is blank or there twice"));
+                return Err(OAuthError::token("the scope contains a blank or duplicate value"));
             }
         }
         Ok(OAuthToken { user, scope, expires, issued: Some(issued) })
     }
 
-    /// When the token expires, and when it was issued: both have to be there.
+    /// Validates the time claims and returns the expiration and issue times, which are both required.
     fn check_times(
         &self,
         claims: &Claims,
         now: WallTime,
     ) -> Result<(WallTime, WallTime), OAuthError> {
-        // Whole seconds, as the RFC and Kafka compare them.
+        // Compare whole seconds, as the RFC and Kafka do.
         let time = |name| Ok(claims.seconds(name)?.map(|seconds| moment(seconds.trunc())));
-        let missing = |name| OAuthError::token(format!("its claim `{name}` is missing"));
+        let missing = |name| OAuthError::token(format!("claim `{name}` is missing"));
         let expires = time("exp")?.ok_or_else(|| missing("exp"))?;
         let issued = time("iat")?.ok_or_else(|| missing("iat"))?;
         if expires <= now.minus(self.clock_skew) {
             return Err(OAuthError::token("it has expired"));
         }
         if time("nbf")?.is_some_and(|start| start > now.plus(self.clock_skew) || start > expires) {
-            return Err(OAuthError::token("it is not valid yet (`nbf`): compare the clocks"));
+            return Err(OAuthError::token("it is not valid yet (`nbf`): check for clock skew"));
         }
         if issued > expires {
             return Err(OAuthError::token("it expires before it was issued"));
@@ -127,7 +129,7 @@ mod tests {
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
     const TIMES: &str = r#""iat":1699999000,"exp":1700003600"#;
 
-    /// Claims, the expected audiences and issuer, and whether Kafka 4.3.1 takes the token.
+    /// Each case lists the claims, the expected audiences and issuer, and whether Kafka 4.3.1 accepts the token.
     #[test]
     fn claims_are_checked_as_by_kafka() {
         let ours = |claims: &str, audiences: &[&str], issuer: Option<&str>| {

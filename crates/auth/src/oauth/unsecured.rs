@@ -1,4 +1,4 @@
-//! Tokens without a signature, which any client can make: for tests and first steps, as in Kafka.
+//! Unsigned tokens, which any client can create. As in Kafka, they are meant for development and testing.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use super::jwt::{BASE64, Jwt, moment};
 use super::{OAuthError, OAuthToken};
 use crate::JaasModule;
 
-/// How the broker checks such tokens.
+/// The broker's validator for unsecured tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnsecuredTokens {
-    /// The claim that has the name of the principal.
+    /// The claim that contains the principal name.
     pub user_claim: String,
-    /// The claim that has the scope.
+    /// The claim that contains the scope.
     pub scope_claim: String,
-    /// What the scope has to have.
+    /// The scope values that a token must have.
     pub required_scope: Vec<String>,
-    /// By how much clocks may differ.
+    /// The tolerated clock skew.
     pub clock_skew: Duration,
 }
 
@@ -40,17 +40,17 @@ fn option<'a>(module: &'a JaasModule, name: &str) -> Option<&'a str> {
 }
 
 impl UnsecuredTokens {
-    /// From the options `unsecuredValidator...` of the broker's login module.
+    /// Reads the `unsecuredValidator...` options of the broker's login module.
     ///
     /// # Errors
     ///
-    /// The clock skew is no number.
+    /// Fails if the clock skew is not a number.
     pub fn from_module(module: &JaasModule) -> Result<Self, OAuthError> {
         let or = |name, default: &str| option(module, name).unwrap_or(default).to_owned();
         let skew = or("unsecuredValidatorAllowableClockSkewMs", "0");
         let skew = skew.parse().map_err(|_| {
             OAuthError::token(
-                "the option `unsecuredValidatorAllowableClockSkewMs` is no number of milliseconds",
+                "option `unsecuredValidatorAllowableClockSkewMs` must be a number of milliseconds",
             )
         })?;
         Ok(Self {
@@ -64,25 +64,24 @@ impl UnsecuredTokens {
         })
     }
 
-    /// Checks a token.
+    /// Validates a token.
     ///
     /// # Errors
     ///
-    /// It is malformed, signed, not valid now, or lacks scope.
+    /// Fails if the token is malformed, signed or not currently valid, or lacks a required scope.
     pub fn check(&self, token: &str, now: WallTime) -> Result<OAuthToken, OAuthError> {
         let jwt = Jwt::parse(token)?;
         if jwt.header("alg") != Some("none") || !jwt.signature.is_empty() {
             return Err(OAuthError::token(
-                "it is signed, but the broker is set up for unsecured tokens",
+                "it is signed, but the broker is configured for unsecured tokens",
             ));
         }
         let user = jwt.claims.text(&self.user_claim)?.to_owned();
         let expires = jwt.claims.seconds("exp")?;
-        let expires =
-            expires.ok_or_else(|| OAuthError::token("it has no time of expiry (`exp`)"))?;
+        let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
         let issued = jwt.claims.seconds("iat")?;
         if issued.is_some_and(|issued| moment(issued) > now.plus(self.clock_skew)) {
-            return Err(OAuthError::token("it was issued in the future: compare the clocks"));
+            return Err(OAuthError::token("it was issued in the future: check for clock skew"));
         }
         if moment(expires) <= now.minus(self.clock_skew) {
             return Err(OAuthError::token("it has expired"));
@@ -90,7 +89,7 @@ impl UnsecuredTokens {
         if issued.is_some_and(|issued| expires <= issued) {
             return Err(OAuthError::token("it expires before it was issued"));
         }
-        // A text is one part of the scope, even with spaces in it.
+        // A string claim is a single scope value, even if it contains spaces.
         let scope = jwt.claims.texts(&self.scope_claim)?;
         let scope = scope.into_iter().map(str::trim).filter(|one| !one.is_empty());
         let token = OAuthToken {
@@ -107,14 +106,17 @@ impl UnsecuredTokens {
     }
 }
 
-/// Makes a token from options such as `unsecuredLoginStringClaim_sub="alice"` of a client's login module.
+/// Creates a token from the options of a client's login module, such as `unsecuredLoginStringClaim_sub="alice"`.
 ///
 /// # Errors
 ///
-/// An option has another form than its name promises.
+/// Fails if an option is invalid, such as a number claim that is not numeric.
 pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAuthError> {
-    let invalid = |name: &str| OAuthError::token(format!("the option `{name}` cannot be used"));
-    #[expect(clippy::cast_precision_loss, reason = "milliseconds of our time fit")]
+    let invalid = |name: &str| OAuthError::token(format!("option `{name}` is invalid"));
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "current timestamps in milliseconds fit in an f64"
+    )]
     let seconds = now.as_millis() as f64 / 1_000.0;
     let lifetime = option(module, "unsecuredLoginLifetimeSeconds").unwrap_or("3600");
     let lifetime: u32 = lifetime.parse().map_err(|_| invalid("unsecuredLoginLifetimeSeconds"))?;
@@ -132,7 +134,7 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
         } else {
             continue;
         };
-        // These two are the time's.
+        // `exp` and `iat` are reserved: they are derived from the current time.
         if claim.is_empty() || claims.contains_key(claim) {
             return Err(invalid(name));
         }
@@ -142,7 +144,7 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
     Ok(format!("{}.{}.", part(json!({"alg": "none"})), part(Value::Object(claims))).into())
 }
 
-/// A list of which the first letter stands between the others: `|read|write`.
+/// Parses a list whose first character is the delimiter: `|read|write`.
 fn list(text: &str) -> Value {
     let mut letters = text.chars();
     let Some(separator) = letters.next() else { return json!([]) };
@@ -156,7 +158,7 @@ mod tests {
 
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
-    /// What the rules say of a token with these claims.
+    /// Validates an unsecured token with these claims.
     fn check(rules: &UnsecuredTokens, claims: &Value) -> Result<OAuthToken, OAuthError> {
         let claims = BASE64.encode(claims.to_string());
         rules.check(&format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#)), NOW)

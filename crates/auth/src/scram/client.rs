@@ -1,4 +1,4 @@
-//! The client's side: it proves that it knows the password, and lets the server prove that it knows the user.
+//! The SCRAM client: proves knowledge of the password and verifies the server's signature.
 
 use std::fmt;
 
@@ -8,20 +8,20 @@ use subtle::ConstantTimeEq;
 use super::message::{Attributes, base64, escape};
 use super::{MAX_ITERATIONS, MIN_SCRAM_ITERATIONS, NonceBytes, ScramError, ScramMechanism, xor};
 
-/// An exchange of which the first message is on its way.
+/// The client state after sending the client-first message.
 #[derive(Clone, Debug)]
 pub struct ScramClient {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
-    /// The message without its header, which both sides sign.
+    /// The client-first message without its header. Both sides sign it.
     bare: String,
 }
 
 impl ScramClient {
-    /// The first message, and the state after it.
+    /// Returns the client-first message and the next state.
     ///
-    /// With a delegation token (`is_token`), the user is its id, and the password its HMAC in base64.
+    /// For a delegation token (`is_token`), the user is the token id and the password is its Base64-encoded HMAC.
     pub fn start(
         mechanism: ScramMechanism,
         user: &str,
@@ -45,29 +45,31 @@ impl ScramClient {
         (message, Self { mechanism, password, nonce: nonce.to_owned(), bare })
     }
 
-    /// The proof for the server's challenge, and the state after it. It takes milliseconds.
+    /// Handles the server's challenge. Returns the client-final message with the proof, and the next state. Takes
+    /// milliseconds.
     ///
     /// # Errors
     ///
-    /// The challenge is malformed, no answer to this client, or would weaken the password.
+    /// Fails if the challenge is malformed, does not extend the client's nonce, or has an iteration count out of range.
     pub fn answer(self, challenge: &[u8]) -> Result<(Vec<u8>, ScramVerifier), ScramError> {
         let mut attributes = Attributes::new("challenge", challenge)?;
         let whole = attributes.rest();
-        let nonce = attributes.take("r", "there is no nonce")?;
+        let nonce = attributes.take("r", "the nonce is missing")?;
         if !nonce.starts_with(&self.nonce) || nonce == self.nonce {
-            return Err(attributes.error("the nonce does not continue the client's"));
+            return Err(attributes.error("the server nonce does not extend the client nonce"));
         }
-        let salt = attributes.bytes("s", "there is no salt in base64")?;
-        let iterations = attributes.take("i", "there is no number of iterations")?;
-        let iterations =
-            iterations.parse().map_err(|_| attributes.error("the iterations are no number"))?;
+        let salt = attributes.bytes("s", "the salt is missing or not valid Base64")?;
+        let iterations = attributes.take("i", "the iteration count is missing")?;
+        let iterations = iterations
+            .parse()
+            .map_err(|_| attributes.error("the iteration count is not a number"))?;
         if !(MIN_SCRAM_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
             return Err(ScramError::Iterations(iterations));
         }
         let mechanism = self.mechanism;
         let salted =
             mechanism.salted_password(self.password.expose().as_bytes(), &salt, iterations);
-        // `biws` is the header `n,,` in base64.
+        // `biws` is the header `n,,` in Base64.
         let unsigned = format!("c=biws,r={nonce}");
         let signed = format!("{},{whole},{unsigned}", self.bare);
         let key = mechanism.hmac(&salted, b"Client Key");
@@ -79,7 +81,7 @@ impl ScramClient {
     }
 }
 
-/// An exchange in which the server has to prove that it knows the user.
+/// The client state while awaiting the server's signature.
 #[derive(Clone)]
 pub struct ScramVerifier {
     expected: Vec<u8>,
@@ -92,17 +94,17 @@ impl fmt::Debug for ScramVerifier {
 }
 
 impl ScramVerifier {
-    /// Checks the server's last message.
+    /// Verifies the server-final message.
     ///
     /// # Errors
     ///
-    /// The server refuses the client, or is not the one that it should be.
+    /// Fails if the server rejected the client or its signature is invalid.
     pub fn verify(self, message: &[u8]) -> Result<(), ScramError> {
         let mut attributes = Attributes::new("last", message)?;
         if let Some(reason) = attributes.rest().strip_prefix("e=") {
             return Err(ScramError::Refused(reason.chars().take(200).collect()));
         }
-        let signature = attributes.bytes("v", "there is neither a signature nor an error")?;
+        let signature = attributes.bytes("v", "it contains neither a signature nor an error")?;
         if bool::from(signature.ct_eq(&self.expected)) { Ok(()) } else { Err(ScramError::Server) }
     }
 }

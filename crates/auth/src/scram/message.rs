@@ -1,21 +1,21 @@
-//! Parts of SCRAM's messages: attributes such as `r=nonce`, with commas between them.
+//! Parses SCRAM messages: comma-separated attributes such as `r=nonce`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::ScramError;
 
-/// Attributes of a message, taken from the left.
+/// A cursor over the attributes of a message.
 pub(super) struct Attributes<'a> {
     message: &'static str,
     rest: Option<&'a str>,
 }
 
 impl<'a> Attributes<'a> {
-    /// Of a message that is called like this in errors.
+    /// Starts parsing `bytes`. `message` names the message in errors.
     pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Result<Self, ScramError> {
         let text = std::str::from_utf8(bytes)
-            .map_err(|_| ScramError::Malformed { message, what: "it is no text" })?;
+            .map_err(|_| ScramError::Malformed { message, what: "not valid UTF-8" })?;
         Ok(Self { message, rest: Some(text) })
     }
 
@@ -23,12 +23,12 @@ impl<'a> Attributes<'a> {
         ScramError::Malformed { message: self.message, what }
     }
 
-    /// What follows the parts that were taken.
+    /// The unconsumed input.
     pub(super) fn rest(&self) -> &'a str {
         self.rest.unwrap_or_default()
     }
 
-    /// The next part, up to a comma.
+    /// Consumes the input up to the next comma.
     pub(super) fn part(&mut self) -> Option<&'a str> {
         let rest = self.rest?;
         let (part, rest) = rest.split_once(',').map_or((rest, None), |(a, b)| (a, Some(b)));
@@ -36,7 +36,7 @@ impl<'a> Attributes<'a> {
         Some(part)
     }
 
-    /// The value of the next attribute, which has to have this name.
+    /// Consumes the next attribute, which must be named `name`, and returns its value.
     pub(super) fn take(
         &mut self,
         name: &str,
@@ -46,7 +46,7 @@ impl<'a> Attributes<'a> {
         value.filter(|value| !value.is_empty()).ok_or_else(|| self.error(otherwise))
     }
 
-    /// The value of the next attribute, in base64.
+    /// Consumes the next attribute and decodes its Base64 value.
     pub(super) fn bytes(
         &mut self,
         name: &str,
@@ -56,7 +56,7 @@ impl<'a> Attributes<'a> {
         self.decode(value, otherwise)
     }
 
-    /// Bytes from base64.
+    /// Decodes a Base64 value.
     pub(super) fn decode(
         &self,
         value: &str,
@@ -65,23 +65,24 @@ impl<'a> Attributes<'a> {
         STANDARD.decode(value).map_err(|_| self.error(otherwise))
     }
 
-    /// The value of the next attribute, in which commas and equals signs are escaped.
+    /// Consumes the next attribute and unescapes the commas and equals signs in its value.
     pub(super) fn name(
         &mut self,
         name: &str,
         otherwise: &'static str,
     ) -> Result<String, ScramError> {
         let value = self.take(name, otherwise)?;
-        unescape(value).ok_or_else(|| self.error("an equals sign in a name has to be `=3D`"))
+        unescape(value)
+            .ok_or_else(|| self.error("an equals sign in a name must be escaped as `=3D`"))
     }
 }
 
-/// Bytes in base64, as attributes have them.
+/// Encodes an attribute value in Base64.
 pub(super) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// A name with its commas and equals signs escaped.
+/// Escapes the commas and equals signs in a name.
 pub(super) fn escape(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }

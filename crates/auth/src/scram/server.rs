@@ -1,7 +1,7 @@
-//! The server's side: a name comes in, a challenge goes out; a proof comes in, a signature goes out.
+//! The SCRAM server: responds to the username with a challenge, and to the client's proof with a signature.
 //!
-//! A user that does not exist gets a challenge too, of a credential that no password fits. Kafka refuses such a name
-//! at once, which tells everyone who is a user.
+//! An unknown user also gets a challenge, based on a decoy credential that no password matches. Kafka rejects unknown
+//! users immediately, which allows user enumeration.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use subtle::{Choice, ConstantTimeEq};
 use super::message::{Attributes, base64};
 use super::{MIN_SCRAM_ITERATIONS, NonceBytes, ScramCredential, ScramError, ScramMechanism, xor};
 
-/// Makes credentials for users that do not exist.
+/// Generates decoy credentials for unknown users.
 #[derive(Clone)]
 pub struct ScramDecoy {
     secret: Vec<u8>,
@@ -18,8 +18,8 @@ pub struct ScramDecoy {
 }
 
 impl ScramDecoy {
-    /// From random bytes that stay secret and the same: the salt of a name must not change between two attempts, nor
-    /// differ between brokers. `iterations` are those that most users have.
+    /// Creates a generator from a random, stable secret: a name's salt must be the same across attempts and across
+    /// brokers. `iterations` should be the count that most real users have.
     pub fn new(secret: &[u8], iterations: u32) -> Self {
         Self { secret: secret.to_vec(), iterations: iterations.max(MIN_SCRAM_ITERATIONS) }
     }
@@ -27,7 +27,7 @@ impl ScramDecoy {
     fn credential(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
         const LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
         let derived = |what: &str| mechanism.hmac(&self.secret, format!("{what}{user}").as_bytes());
-        // Kafka's tools make salts of 26 such letters.
+        // Kafka's tools generate salts of 26 base-36 characters.
         let letters = derived("salt").into_iter().chain(derived("more salt"));
         let letters = letters.map(|byte| LETTERS.get(usize::from(byte) % LETTERS.len()).copied());
         ScramCredential {
@@ -45,44 +45,44 @@ impl fmt::Debug for ScramDecoy {
     }
 }
 
-/// An exchange of which the client's first message has come. Look up the credential of [`user`](Self::user) then.
+/// The server state after receiving the client-first message. The caller then looks up the credential for
+/// [`user`](Self::user).
 #[derive(Clone, Debug)]
 pub struct ScramServer {
     mechanism: ScramMechanism,
     user: String,
     by_token: bool,
     nonce: String,
-    /// The message without its header, which both sides sign.
+    /// The client-first message without its header. Both sides sign it.
     bare: String,
 }
 
 impl ScramServer {
-    /// Reads the client's first message.
+    /// Parses the client-first message.
     ///
     /// # Errors
     ///
-    /// The message is malformed, or the client wants to act as another user.
+    /// Fails if the message is malformed or the authorization id differs from the username.
     pub fn start(mechanism: ScramMechanism, message: &[u8]) -> Result<Self, ScramError> {
         let mut attributes = Attributes::new("first", message)?;
         if attributes.part() != Some("n") {
-            return Err(
-                attributes.error("channel binding is not supported: it has to begin with `n,`")
-            );
+            return Err(attributes
+                .error("channel binding is not supported: the message must start with `n,`"));
         }
         let mut acts_as = None;
         if attributes.rest().starts_with("a=") {
             acts_as = Some(attributes.name("a", "the authorization id is empty")?);
         } else if attributes.part() != Some("") {
-            return Err(attributes.error("the authorization id has to be `a=` and a name"));
+            return Err(attributes.error("the authorization id must have the form `a=name`"));
         }
         let bare = attributes.rest().to_owned();
         if bare.starts_with("m=") {
-            return Err(attributes.error("it asks for an extension that does not exist"));
+            return Err(attributes.error("it requires an unsupported extension"));
         }
-        let user = attributes.name("n", "there is no user name")?;
-        let nonce = attributes.take("r", "there is no nonce")?.to_owned();
+        let user = attributes.name("n", "the username is missing")?;
+        let nonce = attributes.take("r", "the nonce is missing")?.to_owned();
         if !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(attributes.error("the nonce has letters that are not printable"));
+            return Err(attributes.error("the nonce contains non-printable characters"));
         }
         let mut by_token = false;
         while let Some(extension) = attributes.part() {
@@ -97,21 +97,22 @@ impl ScramServer {
         Ok(Self { mechanism, user, by_token, nonce, bare })
     }
 
-    /// Whose credential is needed: a user's name, or the id of a delegation token.
+    /// The username or delegation token id whose credential is needed.
     pub fn user(&self) -> &str {
         &self.user
     }
 
-    /// Whether the name is that of a delegation token, whose owner the client becomes.
+    /// Whether the client authenticates with a delegation token, and therefore as the token's owner.
     pub const fn is_by_token(&self) -> bool {
         self.by_token
     }
 
-    /// What to answer, and the next state. Without a credential the client is refused after its next message.
+    /// Returns the server-first message and the next state. If `credential` is `None`, authentication fails after the
+    /// client's next message.
     ///
     /// # Errors
     ///
-    /// The credential has too few iterations.
+    /// Fails if the credential's iteration count is too low.
     pub fn challenge(
         self,
         credential: Option<ScramCredential>,
@@ -143,38 +144,37 @@ impl ScramServer {
     }
 }
 
-/// An exchange in which the client has to prove that it knows the password.
+/// The server state while awaiting the client's proof.
 #[derive(Clone, Debug)]
 pub struct ScramChallenge {
     mechanism: ScramMechanism,
     credential: ScramCredential,
     is_known: bool,
     nonce: String,
-    /// What both sides sign, up to the client's last message.
+    /// The RFC's `AuthMessage`, up to the client-final message.
     signed: String,
 }
 
 impl ScramChallenge {
-    /// Checks the client's proof; the answer is the server's.
+    /// Verifies the client's proof and returns the server-final message.
     ///
     /// # Errors
     ///
-    /// The password is wrong, the user is unknown, or the message is malformed.
+    /// Fails if the password is wrong, the user is unknown, or the message is malformed.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let mut attributes = Attributes::new("final", message)?;
         let whole = attributes.rest();
-        // As in Kafka, the header that is repeated here is signed, but compared with nothing.
-        attributes.bytes("c", "there is no channel binding in base64")?;
-        let nonce = attributes.take("r", "there is no nonce")?;
+        // As in Kafka, the header repeated here is covered by the signature but not compared with the original.
+        attributes.bytes("c", "the channel binding is missing or not valid Base64")?;
+        let nonce = attributes.take("r", "the nonce is missing")?;
         if nonce != self.nonce {
-            // Apache Kafka 4 refuses it too.
-            let reason =
-                "the nonce is not that of the challenge; librdkafka before 2.6.1 sends it so";
+            // Apache Kafka 4 rejects it too.
+            let reason = "the nonce differs from the one in the challenge (a known bug in librdkafka before 2.6.1)";
             return Err(attributes.error(reason));
         }
         let (unsigned, proof) =
-            whole.rsplit_once(",p=").ok_or_else(|| attributes.error("there is no proof"))?;
-        let proof = attributes.decode(proof, "the proof is not in base64")?;
+            whole.rsplit_once(",p=").ok_or_else(|| attributes.error("the proof is missing"))?;
+        let proof = attributes.decode(proof, "the proof is not valid Base64")?;
         if proof.len() != self.mechanism.key_len() {
             return Err(attributes.error("the proof has the wrong length"));
         }
@@ -183,7 +183,7 @@ impl ScramChallenge {
         let signature = self.mechanism.hmac(stored_key, signed.as_bytes());
         let key = self.mechanism.hash(&xor(&proof, &signature));
         let answer = self.mechanism.hmac(server_key, signed.as_bytes());
-        // All is computed before anything is decided, for users that exist and others alike.
+        // Compute everything before branching, so that known and unknown users take the same time.
         if bool::from(key.ct_eq(stored_key) & Choice::from(u8::from(self.is_known))) {
             Ok(format!("v={}", base64(&answer)).into_bytes())
         } else {
@@ -201,7 +201,7 @@ mod tests {
     const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
     const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
 
-    /// The messages of an exchange with the user, password, salt and nonces of RFC 7677.
+    /// The messages of an exchange that uses the user, password, salt and nonces from RFC 7677.
     fn exchange(mechanism: ScramMechanism) -> Vec<String> {
         use base64::{Engine, engine::general_purpose::STANDARD};
         let salt = STANDARD.decode(SALT).unwrap();
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(exchange(ScramMechanism::Sha256), expected);
     }
 
-    /// There is no example in an RFC. These are what Kafka 4.3.1 computes for the same user and nonces.
+    /// No RFC has a SHA-512 example. These values were computed by Kafka 4.3.1 for the same user and nonces.
     #[test]
     fn signatures_with_sha_512_are_those_of_kafka() {
         let messages = exchange(ScramMechanism::Sha512);

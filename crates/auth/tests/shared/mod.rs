@@ -1,15 +1,15 @@
-//! What the random tests share: cases that can be repeated, damage, and texts of difficult letters.
+//! Helpers for the randomized tests: reproducible cases, message corruption, and strings with special characters.
 
-#![allow(dead_code, reason = "each test uses a part")]
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
 
 use std::fmt::Debug;
 
 use ottla_testkit::{Random, Replay, cases, seed};
 
-/// Stands in each password, key and token of these tests, and in nothing else.
+/// A marker contained in every password, key and token in these tests, and nowhere else.
 pub(crate) const MARK: &str = "hunter2";
 
-/// Runs a check with random numbers that can be repeated.
+/// Runs `check` repeatedly with a seeded, reproducible random generator.
 pub(crate) fn with_random(file: &str, test: &str, own: u64, check: impl Fn(&mut Random)) {
     let seed = seed(7);
     let command = format!("OTTLA_SEED={seed} cargo test -p ottla-auth --test {file} {test}");
@@ -20,7 +20,7 @@ pub(crate) fn with_random(file: &str, test: &str, own: u64, check: impl Fn(&mut 
     }
 }
 
-/// A message with a few of its bytes changed, removed, repeated or cut off.
+/// Returns `message` with a few bytes changed, removed or duplicated, or with its end truncated.
 pub(crate) fn damaged(message: &[u8], random: &mut Random) -> Vec<u8> {
     let mut message = message.to_vec();
     for _ in 0..=random.below(3) {
@@ -47,7 +47,7 @@ pub(crate) fn damaged_text(text: &str, random: &mut Random) -> String {
     String::from_utf8_lossy(&damaged(text.as_bytes(), random)).into_owned()
 }
 
-/// Up to so many letters, many of which mean something to one of the parsers.
+/// A random string of up to `max_chars` characters, many of them special to one of the parsers.
 pub(crate) fn text(random: &mut Random, letters_max: u64) -> String {
     const LETTERS: [char; 32] = [
         'a', 'B', '7', ' ', '"', '\'', '\\', ',', '=', ';', '/', '*', '$', '{', '}', '(', ')', '[',
@@ -56,11 +56,11 @@ pub(crate) fn text(random: &mut Random, letters_max: u64) -> String {
     (0..random.below(letters_max + 1)).map(|_| *random.choose(&LETTERS)).collect()
 }
 
-/// Fails if the debug text of a value, or the text of an error in it, has a secret.
+/// Asserts that neither the `Debug` output nor the error message of `result` contains a secret.
 pub(crate) fn hides_secrets<T: Debug, E: Debug + ToString>(result: &Result<T, E>) {
     let shown = match result {
         Ok(value) => format!("{value:?}"),
         Err(error) => format!("{error:?} {}", error.to_string()),
     };
-    assert!(!shown.contains(MARK), "a secret is shown: {shown}");
+    assert!(!shown.contains(MARK), "secret leaked: {shown}");
 }

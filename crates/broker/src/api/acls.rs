@@ -1,7 +1,7 @@
 //! DescribeAcls (29), CreateAcls (30), DeleteAcls (31).
 //!
-//! Every node has the ACLs in its metadata, and the active controller changes them. Without an authorizer, as in Kafka,
-//! the answer is SECURITY_DISABLED, for each entry where the answer has entries.
+//! Every node has the ACLs in its metadata; only the active controller changes them. As in Kafka, a node without an
+//! authorizer responds with SECURITY_DISABLED, per entry if the response has entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use super::forward::forward;
 use crate::parts::Parts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
-/// Code UNKNOWN of resource types, pattern types, operations and permission types. Kafka closes the connection on it.
+/// The UNKNOWN code of resource types, pattern types, operations and permission types. Kafka closes the connection if a
+/// request contains it.
 const UNKNOWN: i8 = 0;
 
 /// Handles DescribeAcls.
@@ -67,7 +68,7 @@ pub(crate) fn describe(
     Reply::Now(DescribeAclsResponse { error_message: None, resources, ..Default::default() })
 }
 
-/// The ACLs that a filter chooses, by the patterns that they are for.
+/// The ACLs that match `filter`, grouped by resource pattern.
 fn chosen(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
     let mut found: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
     for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
@@ -76,7 +77,7 @@ fn chosen(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource>
     }
     let resource = |((resource_type, name, pattern_type), mut acls): (_, Vec<&Acl>)| {
         acls.sort_unstable();
-        // The metadata log of another implementation may have an ACL twice.
+        // A metadata log written by another implementation may contain duplicate ACLs.
         acls.dedup();
         let acls = acls.into_iter().map(|acl| AclDescription {
             principal: Str::from(acl.principal.as_str()),
@@ -137,7 +138,7 @@ pub(crate) fn delete(
 }
 
 fn unknown<R>() -> Reply<R> {
-    Reply::Close("an ACL of an unknown type".into())
+    Reply::Close("ACL request contains an UNKNOWN type or operation".into())
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn (25): a transaction is going to store offsets of a group. Newer clients leave this to
-//! the group's coordinator (KIP-890).
+//! AddOffsetsToTxn (25): adds a group's offsets topic partition to a transaction. Newer clients leave this to the group
+//! coordinator (KIP-890).
 
 use std::sync::Arc;
 
@@ -43,7 +43,9 @@ pub(crate) fn handle(
         }
     };
     asked.reply(move |answer| {
-        let Response::AddPartitions(result) = answer else { unreachable!("partitions were added") };
+        let Response::AddPartitions(result) = answer else {
+            unreachable!("expected an AddPartitions response")
+        };
         let code = result.err().map_or(ErrorCode::None, txn_error);
         let code = known_to(ApiKey::AddOffsetsToTxn, version, code);
         AddOffsetsToTxnResponse { error_code: code.code(), ..Default::default() }

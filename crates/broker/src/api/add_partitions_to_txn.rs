@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn (24): adds partitions to a transaction.
 //!
-//! Up to version 3 clients send it, for one transaction. From version 4 on partition leaders send it, to add or verify
-//! the partitions of several transactions on behalf of newer clients (KIP-890).
+//! Versions up to 3 are sent by clients, for one transaction. Versions 4 and later are sent by partition leaders, to
+//! add or verify the partitions of several transactions on behalf of newer clients (KIP-890).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::coordinated::reply_all;
 use crate::error_code::known_to;
 use crate::request::{Reply, RequestContext};
 
-/// First version that partition leaders send.
+/// First version that is sent by partition leaders instead of clients.
 const BROKERS: i16 = 4;
 
 /// Handles one request.
@@ -56,7 +56,7 @@ pub(crate) fn handle(
             let partitions = existing(&node.image.load(), ctx, &transaction.topics);
             let asked = match &partitions {
                 Ok(partitions) => ask(coordinators, version, &transaction, partitions.clone()),
-                // The coordinator is not asked if a partition of the transaction does not exist or is not allowed.
+                // Skip the coordinator if any partition of the transaction is unknown or unauthorized.
                 Err(_) => CoordinatorAnswer::Now(Response::AddPartitions(Ok(()))),
             };
             (asked, (transaction, partitions))
@@ -86,7 +86,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Checks the right to the transaction of a client or, for requests of brokers, to the cluster.
+/// Authorizes a client for its transactional id, or a broker for the cluster.
 fn check(
     ctx: &RequestContext,
     transactions: &[AddPartitionsToTxnTransaction],
@@ -109,7 +109,7 @@ fn refused(
     of_client(transactions.first().map(|transaction| wire(version, transaction, |_| Some(code))))
 }
 
-/// The answer to a client, which has one transaction.
+/// Builds the response to a client, whose request has a single transaction.
 fn of_client(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResponse {
     AddPartitionsToTxnResponse {
         results_by_topic_v3_and_below: result.map(|it| it.topic_results).unwrap_or_default(),
@@ -117,7 +117,7 @@ fn of_client(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResp
     }
 }
 
-/// Returns the partitions or, as an error, those of them that do not exist or are not allowed.
+/// Returns all requested partitions, or fails with the ones that are unknown or unauthorized.
 fn existing(
     image: &ClusterImage,
     ctx: &RequestContext,
@@ -148,8 +148,8 @@ fn existing(
     if failed.is_empty() && !nameless { Ok(found) } else { Err(failed) }
 }
 
-/// Checks that a client may write to this topic. Coordinators add partitions of their own topics themselves, so that no
-/// client may, whatever its rights.
+/// Checks that a client may write to this topic. Internal topics are denied regardless of ACLs, because coordinators
+/// add those partitions themselves.
 fn check_topic(ctx: &RequestContext, name: &str) -> Result<(), ErrorCode> {
     match ottla_partitions::is_internal(name) {
         true => Err(ErrorCode::TopicAuthorizationFailed),

@@ -1,8 +1,8 @@
 //! IncrementalAlterConfigs (44) and AlterConfigs (33) on a broker listener.
 //!
-//! This broker handles the levels of its own loggers, and checks its own configs, because only it knows its static
-//! ones. Everything else is passed on to the controller, which validates and stores it. The order of the checks is that
-//! of Kafka's `ConfigAdminManager`.
+//! The broker changes its log levels itself. It also validates changes to its own configs, because only it knows its
+//! static configs. Everything else is forwarded to the controller, which validates and stores it. The checks run in the
+//! same order as in Kafka's `ConfigAdminManager`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,12 +31,12 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// One change of a resource's configs.
+/// A change to one config of a resource.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change<'a> {
     /// Name of the config.
     pub(crate) name: &'a str,
-    /// Code of the operation: set, delete, append, subtract.
+    /// Operation code: set, delete, append or subtract.
     pub(crate) op: i8,
     /// The value, if there is one.
     pub(crate) value: Option<&'a str>,
@@ -55,24 +55,24 @@ pub(crate) type Named = (i8, Str);
 /// Error code and message for a resource.
 pub(crate) type Verdict = (i16, Option<Str>);
 
-/// This broker's verdict on a resource, or `None` if the controller decides.
+/// The result of a resource that this broker has handled, or `None` if it must be forwarded to the controller.
 type OwnVerdict = Option<Verdict>;
 
-/// What the two requests have in common.
+/// Common interface of AlterConfigs and IncrementalAlterConfigs requests.
 pub(crate) trait AlterRequest: Message + Clone {
     type Response: Message + Send + 'static;
-    /// What its changes are applied to.
+    /// Whether the request updates or replaces the stored configs.
     const GROUND: Ground;
 
     fn validate_only(&self) -> bool;
     fn resources(&self) -> Vec<AlteredResource<'_>>;
-    /// Drops the resources for which this returns false; it is called for each, in order.
+    /// Drops the resources for which `keep` returns false. It is called once per resource, in order.
     fn retain(&mut self, keep: impl FnMut() -> bool);
     fn verdicts(response: Self::Response) -> Vec<(Named, Verdict)>;
     fn response(verdicts: impl Iterator<Item = (Named, Verdict)>) -> Self::Response;
 }
 
-/// Both responses have the same fields, but each has its own types.
+/// Implements the response conversions. The two responses have the same fields but distinct types.
 macro_rules! responses {
     ($response:ident, $module:ident) => {
         fn verdicts(response: $response) -> Vec<(Named, Verdict)> {
@@ -179,7 +179,7 @@ pub(crate) fn handle<Q: AlterRequest>(
     let renews = !request.validate_only() && asked.iter().zip(&told).any(is_secure);
     let renewed = renews.then(|| parts.clone());
     let assemble = move |decided: Option<Q::Response>| {
-        // As in Kafka, setting the same path again reads the file again, although the metadata does not change.
+        // As in Kafka, setting an unchanged path reloads the file, even though the metadata does not change.
         renewed.iter().for_each(|parts| apply_security(parts));
         let decided = decided.map(Q::verdicts).unwrap_or_default();
         Q::response(verdicts_on(names, told, decided))
@@ -191,7 +191,7 @@ pub(crate) fn handle<Q: AlterRequest>(
     }
 }
 
-/// Joins this broker's verdicts and the controller's, in the order of the request.
+/// Merges the local results with the controller's, in request order.
 fn verdicts_on(
     names: Vec<Named>,
     told: Vec<OwnVerdict>,
@@ -204,7 +204,7 @@ fn verdicts_on(
     })
 }
 
-/// Verdict on a resource that is missing from the controller's answer.
+/// The result for a resource that is missing from the controller's response.
 const UNANSWERED: Verdict = (-1, None);
 
 fn pass_on<Q, R>(
@@ -228,12 +228,12 @@ where
     }
 }
 
-/// What the changes of a request are applied to.
+/// How the changes in a request combine with the stored configs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ground {
-    /// The stored configs (IncrementalAlterConfigs).
+    /// The changes are applied on top of the stored configs (IncrementalAlterConfigs).
     Stored,
-    /// No configs: the request replaces everything that is stored (AlterConfigs).
+    /// The changes replace all stored configs (AlterConfigs).
     Nothing,
 }
 
@@ -256,7 +256,7 @@ fn preprocess(
             check_changes(&resource.changes)?;
             match ConfigKind::from_code(resource.kind) {
                 Some(ConfigKind::BrokerLogger) if ground == Ground::Stored => {
-                    // The controller, which checks all other rights, never sees loggers.
+                    // The controller authorizes all other resources, but never sees loggers.
                     let right = ctx.check_cluster();
                     right.map_err(|code| Refusal::with_text(code, code.message()))?;
                     let (name, changes) = (resource.name, &resource.changes);
@@ -294,7 +294,7 @@ fn check_changes(changes: &[Change<'_>]) -> Result<(), Refusal> {
     Err(invalid(format!("Null value not supported for : {}", nulls.join(", "))))
 }
 
-/// Checks that a broker could run with its configs after the change.
+/// Checks that the broker's configs would be valid after the change.
 fn check_broker(
     parts: &Parts,
     ctx: &RequestContext,
@@ -332,11 +332,12 @@ fn check_broker(
     let layers = node.layers.load();
     layers.validate_change(target, &configs).map_err(|error| invalid(error.to_string()))?;
     let changed = layers.with_target(target, &configs);
-    // AlterConfigs also removes the configs that it does not name.
+    // AlterConfigs also removes the configs that the request omits.
     if !changes_security(asked) && !changed_keys(&layers, &changed).any(affects_listeners) {
         return Ok(());
     }
-    // The errors show which files exist here, so this cannot wait for the controller's authorization.
+    // Validation errors reveal which files exist on this host, so authorize here instead of leaving it to the
+    // controller.
     if !ctx.rights.allow_cluster(Operation::AlterConfigs) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return Err(Refusal::with_text(code, code.message()));
@@ -350,8 +351,8 @@ fn changes_security(asked: &AlteredResource<'_>) -> bool {
         && asked.changes.iter().any(|change| affects_listeners(change.name))
 }
 
-/// For a request that a client has sent straight to this controller: rejects changes of this node's own security configs that
-/// it could not apply. No broker has validated them.
+/// Rejects changes to this controller's own security configs that it could not apply. Only checks requests that a
+/// client sent directly, because no broker has validated those.
 pub(crate) fn check_own_security<Q: AlterRequest>(
     parts: &Parts,
     ctx: &RequestContext,

@@ -1,8 +1,7 @@
-//! ApiVersions (18): what this listener offers, and the cluster's features.
+//! ApiVersions (18): the APIs that this listener supports, and the cluster's features.
 //!
-//! It is answered before anything else is known of the client. A request in a version that this broker does not know
-//! gets error 35 in the format of version 0, with the supported range of ApiVersions, so that the client can try again
-//! (KIP-511).
+//! It is served before authentication. A request with an unsupported version gets UNSUPPORTED_VERSION (35) in the
+//! version 0 format, with the supported ApiVersions range, so that the client can retry (KIP-511).
 
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ use crate::parts::Parts;
 use crate::request::{ListenerKind, RequestContext};
 use crate::request_timer::RequestTimer;
 
-/// Handles a frame whose header is read; unlike other handlers it changes the session.
+/// Handles a frame whose header is already decoded. Unlike other handlers, it updates the session.
 pub(crate) fn handle_frame(
     parts: &Arc<Parts>,
     session: &mut ClientSession,
@@ -35,7 +34,9 @@ pub(crate) fn handle_frame(
     let request = match ApiVersionsRequest::decode(&mut body, ctx.version) {
         Ok(request) => request,
         Err(error) => {
-            return Handled::Now(Answer::Close(format!("unreadable ApiVersions: {error}").into()));
+            return Handled::Now(Answer::Close(
+                format!("failed to decode ApiVersions request: {error}").into(),
+            ));
         }
     };
     let timer = RequestTimer::start(parts, &ctx, Sender::Client);
@@ -68,7 +69,7 @@ fn check(node: &NodeContext, version: i16, request: &ApiVersionsRequest) -> Resu
     {
         return Err(ErrorCode::InvalidRequest);
     }
-    // KIP-1242: the client has reached a node of another cluster, or another node than it meant to.
+    // KIP-1242: the client has connected to a different cluster or node than it intended.
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != node.cluster_id());
     let other_node = request.node_id >= 0 && request.node_id != node.id().to_wire();
@@ -101,7 +102,7 @@ fn offered(
         api_keys,
         supported_features: ottla_metadata::features::supported_features()
             .into_iter()
-            // Older clients reject a lowest level of 0 (KAFKA-17011).
+            // Older clients reject a minimum version of 0 (KAFKA-17011).
             .filter(|(_, range)| version >= 4 || range.min > 0)
             .map(|(name, range)| SupportedFeatureKey {
                 name: Str::from(name),
@@ -121,8 +122,7 @@ fn offered(
     }
 }
 
-/// The versions to advertise for an API. For an API that is passed on, these are the versions that the controller
-/// supports too.
+/// The versions to advertise for an API. For a forwarded API, these are the versions that the controller also supports.
 fn spoken(api: ApiKey, own: ApiVersion, controller: &[ApiVersion]) -> Option<ApiVersion> {
     if !is_passed_on(api) {
         return Some(own);
@@ -136,7 +136,7 @@ fn spoken(api: ApiKey, own: ApiVersion, controller: &[ApiVersion]) -> Option<Api
     (common.min_version <= common.max_version).then_some(common)
 }
 
-/// The answer to an ApiVersions request of an unsupported version, in the format of version 0.
+/// The response to an ApiVersions request with an unsupported version, in the version 0 format.
 pub(crate) fn unsupported(correlation_id: i32) -> Answer {
     let versions = ApiKey::ApiVersions.versions();
     let response = ApiVersionsResponse {
@@ -152,7 +152,9 @@ pub(crate) fn unsupported(correlation_id: i32) -> Answer {
     let header = ResponseHeader { correlation_id };
     match header.encode(0, &mut writer).and_then(|()| response.encode(0, &mut writer)) {
         Ok(()) => Answer::Send(writer.into_parts()),
-        Err(error) => Answer::Close(format!("cannot write ApiVersions: {error}").into()),
+        Err(error) => {
+            Answer::Close(format!("failed to encode ApiVersions response: {error}").into())
+        }
     }
 }
 
@@ -160,7 +162,7 @@ pub(crate) fn unsupported(correlation_id: i32) -> Answer {
 mod tests {
     use super::*;
 
-    /// Version ranges of Apache Kafka 4.0's controller, and one API that it lacks.
+    /// Uses the version ranges of an Apache Kafka 4.0 controller, and one API that it lacks.
     #[test]
     fn what_is_passed_on_is_offered_as_the_controller_speaks_it() {
         let range = |api: ApiKey, min_version, max_version| ApiVersion {
@@ -181,8 +183,8 @@ mod tests {
         assert_eq!(left(ApiKey::AddRaftVoter, 0, 1), Some((0, 0)));
         assert_eq!(left(ApiKey::CreateTopics, 3, 8), Some((3, 7)));
         assert_eq!(left(ApiKey::DescribeQuorum, 0, 2), None, "no version in common");
-        assert_eq!(left(ApiKey::RemoveRaftVoter, 0, 0), None, "the controller does not have it");
-        assert_eq!(left(ApiKey::Fetch, 4, 18), Some((4, 18)), "the broker answers it itself");
-        assert_eq!(left(ApiKey::Metadata, 0, 13), Some((0, 13)), "the broker answers it itself");
+        assert_eq!(left(ApiKey::RemoveRaftVoter, 0, 0), None, "the controller does not support it");
+        assert_eq!(left(ApiKey::Fetch, 4, 18), Some((4, 18)), "the broker handles it locally");
+        assert_eq!(left(ApiKey::Metadata, 0, 13), Some((0, 13)), "the broker handles it locally");
     }
 }

@@ -1,5 +1,5 @@
-//! The resource BROKER_LOGGER of DescribeConfigs and IncrementalAlterConfigs: levels of this
-//! broker's loggers (KIP-412). They belong to this process, so the controller never sees them.
+//! The BROKER_LOGGER resource of DescribeConfigs and IncrementalAlterConfigs: this broker's log levels (KIP-412). They
+//! are local to this process, so the controller never sees them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 use crate::parts::Parts;
 use crate::request::RequestContext;
 
-/// Where the value of a logger comes from, on the wire.
+/// The config source code reported for log levels.
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
 
 /// Every logger and its level.
@@ -37,7 +37,7 @@ pub(super) fn describe(
     Ok(levels.levels().into_iter().map(one).collect())
 }
 
-/// Checks all changes, then makes them unless the request only validates.
+/// Validates all changes, then applies them unless `validate_only` is set.
 pub(crate) fn alter(
     parts: &Parts,
     ctx: &RequestContext,
@@ -47,18 +47,18 @@ pub(crate) fn alter(
 ) -> Result<(), Refusal> {
     check_id(name, &parts.node, "Node")?;
     let Some(levels) = &parts.log_levels else {
-        let text = "the levels of this process cannot be changed".to_owned();
+        let text = "log levels cannot be changed in this process".to_owned();
         return Err(Refusal::with_string(ErrorCode::InvalidConfig, text));
     };
     let changes = checked(&**levels, changes)?;
     if !validate_only {
         for (logger, level) in changes {
-            // First, because the change may turn the audit log off.
+            // Write the audit entry first, because the change may turn the audit log off.
             let name = level.map_or("its default", LogLevel::name);
             ctx.rights.log_change(format_args!("set the level of logger {logger:?} to {name}"));
             levels.set(logger, level);
             let level = level.map(LogLevel::name);
-            tracing::warn!(logger, level, "the level of a logger was changed");
+            tracing::warn!(logger, level, "changed log level");
         }
     }
     Ok(())
@@ -117,7 +117,7 @@ fn unsupported(logger: &str, level: &str) -> Refusal {
     Refusal::with_string(ErrorCode::InvalidConfig, text)
 }
 
-/// Checks that the resource is named after this node.
+/// Checks that the resource name is this node's id.
 pub(super) fn check_id(name: &str, node: &NodeContext, what: &str) -> Result<(), Refusal> {
     let own = node.id().to_wire();
     match name.parse::<i32>() {

@@ -1,9 +1,9 @@
-//! Groups answers about partitions by topic, in order of the first mention.
+//! Groups per-partition results by topic, in order of first appearance.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Topics of an answer, found by key through an index.
+/// The topics of a response, indexed by key.
 #[derive(Debug)]
 pub(crate) struct ByTopic<K, T> {
     topics: Vec<T>,
@@ -11,12 +11,12 @@ pub(crate) struct ByTopic<K, T> {
 }
 
 impl<K: Hash + Eq, T> ByTopic<K, T> {
-    /// Nothing yet.
+    /// Creates an empty collection.
     pub(crate) fn new() -> Self {
         Self { topics: Vec::new(), places: HashMap::new() }
     }
 
-    /// Returns the topic with this key; `make` creates it if it is new.
+    /// Returns the topic with this key, creating it with `make` if needed.
     pub(crate) fn topic(&mut self, key: K, make: impl FnOnce() -> T) -> Option<&mut T> {
         let place = *self.places.entry(key).or_insert_with(|| {
             self.topics.push(make());
@@ -25,7 +25,7 @@ impl<K: Hash + Eq, T> ByTopic<K, T> {
         self.topics.get_mut(place)
     }
 
-    /// The topics, in order of their first mention.
+    /// The topics, in order of first appearance.
     pub(crate) fn into_topics(self) -> Vec<T> {
         self.topics
     }

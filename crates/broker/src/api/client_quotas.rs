@@ -82,7 +82,9 @@ fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
                 return wrong("Request specified EXACT, but set match to null.".to_owned());
             }
             (DEFAULT, Some(_)) | (ANY, Some(_)) => {
-                return wrong("Request specified a match without need for it.".to_owned());
+                return wrong(
+                    "Request specified DEFAULT or ANY, but also set a match string.".to_owned(),
+                );
             }
             (EXACT | DEFAULT | ANY, _) => {}
             (other, _) => return wrong(format!("Unknown match type {other}")),
@@ -92,8 +94,7 @@ fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
     if names("ip") && (names("user") || names("client-id")) {
         return Err((
             ErrorCode::InvalidRequest,
-            "Filters for ip addresses cannot be combined with those for users or client ids."
-                .to_owned(),
+            "IP filters cannot be combined with user or client-id filters.".to_owned(),
         ));
     }
     Ok(())

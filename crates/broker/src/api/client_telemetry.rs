@@ -1,6 +1,6 @@
-//! GetTelemetrySubscriptions (71) and PushTelemetry (72): clients send their own metrics (KIP-714).
+//! GetTelemetrySubscriptions (71) and PushTelemetry (72): clients push their metrics to the broker (KIP-714).
 //!
-//! Kafka offers these APIs only with a plugin that receives the metrics; here `/metrics` shows them.
+//! Kafka supports these APIs only with a receiver plugin; Ottla exposes the metrics at `/metrics`.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::storage::random_uuid;
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
-/// Handles a frame whose header is read; the session knows the client's software.
+/// Handles a frame whose header is already decoded. The session provides the client software name and version.
 pub(crate) fn handle_frame(
     parts: &Arc<Parts>,
     session: &ClientSession,
@@ -100,7 +100,7 @@ fn push(
     if most < request.metrics.len() {
         return Err(ErrorCode::TelemetryTooLarge);
     }
-    // As in Kafka, the size limit of a push also holds for its decompressed size.
+    // As in Kafka, the size limit also applies to the decompressed payload.
     let limits = DecompressLimits { output_max: most, ..DecompressLimits::default() };
     let metrics = decompress(codec, &request.metrics, &limits).map_err(|error| match error {
         BatchError::TooLarge { .. } => ErrorCode::TelemetryTooLarge,
@@ -109,7 +109,7 @@ fn push(
     clients.keep(id, &metrics)
 }
 
-/// The properties of a client that subscriptions match and that become labels.
+/// The client properties that subscriptions match on. They also become metric labels.
 fn about(ctx: &RequestContext, id: Uuid, software: Option<(Str, Str)>) -> About {
     let (name, version) = software.unwrap_or_default();
     vec![

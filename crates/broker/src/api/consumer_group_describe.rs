@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (69): consumer groups (KIP-848) in detail.
+//! ConsumerGroupDescribe (69): describes consumer groups (KIP-848).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::consumer_group_heartbeat::is_enabled;
 use crate::coordinated::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// Member types, which answers have from version 1 on.
+/// Member types, included in responses since version 1.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
@@ -62,7 +62,7 @@ pub(crate) fn handle(
 const HIDDEN_TOPICS: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
-/// Checks that the client may see every topic that is assigned in the group.
+/// Checks that the client may describe every topic assigned in the group.
 fn check_topics(ctx: &RequestContext, group: &DescribedConsumerGroup) -> Result<(), ErrorCode> {
     if !ctx.rights.are_limited() {
         return Ok(());
@@ -75,7 +75,7 @@ fn check_topics(ctx: &RequestContext, group: &DescribedConsumerGroup) -> Result<
 
 fn described(response: Response) -> Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)> {
     let Response::ConsumerGroupDescribe(groups) = response else {
-        unreachable!("ConsumerGroupDescribe was asked")
+        unreachable!("expected a ConsumerGroupDescribe response")
     };
     groups
 }
@@ -89,7 +89,7 @@ fn failed(id: &str, error_code: i16, message: Option<String>) -> DescribedGroup 
     }
 }
 
-/// `asker` is the request if its client wants to know what it may do.
+/// `requester` is set if the client requested its authorized operations.
 fn wire(group: DescribedConsumerGroup, asker: Option<&RequestContext>) -> DescribedGroup {
     let mut wire = DescribedGroup {
         group_id: Str::from(group.group.as_str()),

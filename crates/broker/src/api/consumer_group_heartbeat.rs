@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (68): a member of a consumer group (KIP-848) joins, stays, or leaves.
+//! ConsumerGroupHeartbeat (68): joins, maintains or leaves a consumer group membership (KIP-848).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::join_group::random_uuid;
 use crate::coordinated::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// First version in which members choose their own ids.
+/// First version in which members generate their own ids.
 const OWN_MEMBER_ID: i16 = 1;
 
 /// Handles one request.
@@ -55,12 +55,12 @@ pub(crate) fn handle(
     coordinators.groups.ask(&group, beat).reply(answer)
 }
 
-/// Whether the cluster's features turn the protocol on.
+/// Whether the `group.version` feature enables the consumer group protocol.
 pub(crate) fn is_enabled(node: &NodeContext) -> bool {
     1 <= node.image.load().feature("group.version")
 }
 
-/// Checks what needs no state of the group, in Kafka's order.
+/// Runs the validations that need no group state, in the same order as Kafka.
 fn check(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,
@@ -104,7 +104,7 @@ fn check(
     let known = |name: &str| assignors.iter().any(|known| known == name);
     match &request.server_assignor {
         Some(name) if !known(name) => {
-            // In the order of the hash set in which Kafka keeps them.
+            // Listed in the iteration order of Kafka's hash set.
             let all: Vec<&str> = ["uniform", "range"].into_iter().filter(|n| known(n)).collect();
             let (name, all) = (&**name, all.join(", "));
             let text =
@@ -155,7 +155,7 @@ fn beat(
 
 fn answer(response: Response) -> ConsumerGroupHeartbeatResponse {
     let Response::ConsumerGroupHeartbeat(result) = response else {
-        unreachable!("ConsumerGroupHeartbeat was asked")
+        unreachable!("expected a ConsumerGroupHeartbeat response")
     };
     let beat = match result {
         Err(Refused { error, message }) => return refused(group_code(Some(error)), message),

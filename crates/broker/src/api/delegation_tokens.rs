@@ -1,7 +1,7 @@
 //! CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40), DescribeDelegationToken (41).
 //!
-//! A client that has logged in with a token, or has not authenticated at all, gets none (KIP-48). The broker of the
-//! client checks that; the active controller makes and changes the tokens.
+//! Clients that are unauthenticated, or that authenticated with a token, may not use these APIs (KIP-48). The broker
+//! that receives the request enforces this; the active controller creates and updates the tokens.
 
 use std::sync::Arc;
 
@@ -24,15 +24,15 @@ use super::forward::forward;
 use crate::parts::Parts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
-/// In place of a time in answers with an error.
+/// The timestamp in error responses.
 const NO_TIME: i64 = -1;
 
-/// Whether the client has authenticated in a way that tokens may follow from.
+/// Checks that the client's authentication method permits token requests.
 fn check_login(parts: &Parts, ctx: &RequestContext) -> Result<(), ErrorCode> {
     let identity = &ctx.rights.identity;
     let protocol = parts.node.config.load().security.protocol(&ctx.listener);
     let is_known = match protocol {
-        // The listener is the controller's, and the client's broker has checked its own.
+        // This is the controller listener; the forwarding broker has already checked the client's listener.
         _ if ctx.forwarded => true,
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => identity.principal != Principal::anonymous(),
@@ -110,7 +110,7 @@ fn created_response(created: &CreatedToken, version: i16) -> CreateDelegationTok
     with_requester(response, &token.requester, version)
 }
 
-/// Older versions do not say who has asked for the token.
+/// Adds the token requester, which responses include since version 3.
 fn with_requester(
     mut response: CreateDelegationTokenResponse,
     requester: &str,
@@ -124,7 +124,7 @@ fn with_requester(
     response
 }
 
-/// Type and name of a principal.
+/// Splits a principal into its type and name.
 fn written(principal: &str) -> (Str, Str) {
     let (kind, name) = principal.split_once(':').unwrap_or(("", principal));
     (Str::from(kind), Str::from(name))
@@ -170,7 +170,7 @@ fn change(ctx: &RequestContext, hmac: Bytes, period_ms: i64) -> ChangeToken {
     ChangeToken { principal: ctx.rights.identity.principal.to_string(), hmac, period_ms }
 }
 
-/// Error code, and when the token ends.
+/// The error code and the token's expiry timestamp.
 fn end(answer: Result<Response, ApiError>) -> (i16, i64) {
     match answer {
         Ok(Response::TokenExpires(at)) => (ErrorCode::None.code(), at.as_millis()),
@@ -178,7 +178,7 @@ fn end(answer: Result<Response, ApiError>) -> (i16, i64) {
     }
 }
 
-/// Handles DescribeDelegationToken, which brokers answer from the metadata.
+/// Handles DescribeDelegationToken, which brokers serve from the metadata.
 pub(crate) fn describe(
     parts: &Arc<Parts>,
     ctx: &RequestContext,
@@ -209,12 +209,12 @@ pub(crate) fn describe(
     Reply::Now(DescribeDelegationTokenResponse { tokens, ..Default::default() })
 }
 
-/// Whether a token is of this principal, made by it, or to be renewed by it.
+/// Whether the principal is the token's owner, its requester or one of its renewers.
 fn concerns(token: &DelegationToken, principal: &str) -> bool {
     token.requester == principal || token.may_renew(principal)
 }
 
-/// Whether the client may see a token, and with it its password.
+/// Whether the client may describe a token, which also reveals its HMAC.
 fn is_seen(ctx: &RequestContext, id: &str, token: &DelegationToken) -> bool {
     let rights = &ctx.rights;
     concerns(token, rights.identity.principal.as_str())

@@ -1,4 +1,4 @@
-//! DeleteGroups (42): empty groups and their offsets are removed.
+//! DeleteGroups (42): deletes empty groups and their offsets.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) fn handle(
     }
     let coordinators = coordinators.clone();
     Reply::Later(Box::pin(async move {
-        // The state of a share group's partitions goes first, since only the group knows them.
+        // Delete the share-partition state first, because only the group knows its partitions.
         for group in shares {
             let deleted = coordinators.shares.delete(&group, None).await;
             match deleted.and_then(|topics| topics.into_iter().try_for_each(|(_, result)| result)) {
@@ -59,7 +59,7 @@ fn delete(
     mut refused: Vec<DeletableGroupResult>,
 ) -> Reply<DeleteGroupsResponse> {
     let coordinator = &coordinators.groups;
-    // Groups of one shard are deleted together, with one append.
+    // Groups in the same shard are deleted with a single append.
     let mut by_partition: BTreeMap<PartitionIndex, Vec<GroupId>> = BTreeMap::new();
     for group in groups {
         by_partition.entry(coordinator.partition_of(&group)).or_default().push(group);
@@ -78,7 +78,7 @@ fn answer(responses: Vec<Response>) -> DeleteGroupsResponse {
     let mut results = Vec::new();
     for response in responses {
         let Response::DeleteGroups(groups) = response else {
-            unreachable!("DeleteGroups was asked")
+            unreachable!("expected a DeleteGroups response")
         };
         let groups = groups.into_iter();
         results.extend(groups.map(|(group, deleted)| result(&group, group_code(deleted.err()))));

@@ -1,7 +1,7 @@
-//! DeleteRecords (21): raises the log start offset of a partition (KIP-107).
+//! DeleteRecords (21): advances a partition's log start offset (KIP-107).
 //!
-//! The answer waits until every live replica has raised it too. Only committed records can be deleted, so the request
-//! first waits for the commit of those that it names.
+//! The response waits until every live replica has advanced it too. Only committed records can be deleted, so the
+//! request first waits for the requested records to be committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,16 +51,17 @@ pub(crate) fn handle(
     })
 }
 
-/// A request whose records are deleted on this broker.
+/// A request that has been applied on this broker.
 struct Deletion {
     response: DeleteRecordsResponse,
-    /// Partitions whose followers still have them: the position in the response, and the log start offset.
+    /// Partitions whose followers still have the deleted records, each with its position in the response and its new
+    /// log start offset.
     replicating: Vec<((usize, usize), Arc<Partition>, Offset)>,
 }
 
 impl Deletion {
-    /// `ends` has for each partition where the named records ended when the request arrived.
-    /// `timed_out` says that the request has waited for commits in vain.
+    /// `ends` holds, per partition, the end offset of the records to delete when the request arrived. `timed_out` is
+    /// set if the wait for their commit timed out.
     fn start(
         node: &NodeContext,
         replicas: &ReplicaManager,
@@ -147,12 +148,12 @@ fn delete(
     let leader = replicas
         .leader(hosted.as_ref(), None, topic, asked.partition_index)
         .map_err(|refusal| refusal.code)?;
-    // With offset -1 the request would succeed, and leave records that Kafka deletes.
+    // With offset -1 the request would succeed but leave records that Kafka would delete.
     let beyond = end > Some(leader.high_watermark());
     if timed_out && beyond && leader.unsynced_end().is_some() {
         return Err(ErrorCode::RequestTimedOut);
     }
-    // Records that were produced during the wait stay.
+    // Keep the records that were produced during the wait.
     let offset = match end {
         Some(end) if asked.offset == -1 => end.min(leader.high_watermark()).to_wire(),
         _ => asked.offset,

@@ -35,12 +35,12 @@ pub(crate) fn handle(
                 (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}"))
             }
         };
-        // Version 0 has no endpoint type.
+        // Version 0 has no endpoint type field.
         let code = if ctx.version == 0 { ErrorCode::InvalidRequest } else { code };
         return Reply::Now(DescribeClusterResponse {
             error_code: code.code(),
             error_message: Some(Str::from(text)),
-            // As in Kafka, an error answer leaves the endpoint type at its default.
+            // As in Kafka, an error response leaves the endpoint type at its default.
             ..Default::default()
         });
     }
@@ -49,7 +49,7 @@ pub(crate) fn handle(
         let (node, quorum, ctx) = (node.clone(), quorum.clone(), ctx.clone());
         let controllers = controllers.clone();
         return Reply::later(async move {
-            // If there is still no leader after this time, the answer says so.
+            // If there is still no leader after the timeout, the response reports none.
             let _ = tokio::time::timeout(ELECTION, controllers.wait_for_leader()).await;
             describe(&node, &quorum, &ctx, &request)
         });
@@ -57,7 +57,7 @@ pub(crate) fn handle(
     Reply::Now(describe(node, quorum, ctx, &request))
 }
 
-/// How long an answer waits for a leader: Kafka's admin client asks once and then waits for a minute.
+/// How long a request waits for a leader. Kafka's admin client sends it only once and then waits for a minute.
 const ELECTION: Duration = Duration::from_secs(5);
 
 fn describe(

@@ -1,5 +1,5 @@
-//! DescribeConfigs (32): configs of topics, brokers, loggers, groups and client metrics
-//! subscriptions, with where each value comes from. Brokers and controllers answer it alike.
+//! DescribeConfigs (32): the configs of topics, brokers, loggers, groups and client metrics subscriptions, with the
+//! source of each value. Brokers and controllers handle it the same way.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) fn handle(
 ) -> Reply<DescribeConfigsResponse> {
     let shown =
         Shown { synonyms: request.include_synonyms, documentation: request.include_documentation };
-    // As in Kafka, one resource of an unknown type refuses the whole request.
+    // As in Kafka, a single unknown resource type fails the whole request.
     let strange = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none()
     };
@@ -35,7 +35,7 @@ pub(crate) fn handle(
         let text = format!("Unexpected resource type for resource {}", resource.resource_name);
         Refusal::with_string(ErrorCode::InvalidRequest, text)
     });
-    // As in Kafka, refused resources come last.
+    // As in Kafka, unauthorized resources come last.
     let rights = request.resources.iter().map(|resource| (resource, check(ctx, resource)));
     let (allowed, barred): (Vec<_>, Vec<_>) = rights.partition(|(_, right)| right.is_ok());
     let results = allowed
@@ -65,7 +65,7 @@ pub(crate) fn handle(
     Reply::Now(DescribeConfigsResponse { results, ..Default::default() })
 }
 
-/// Checks that the client may see the configs of a resource. An unknown type is refused elsewhere.
+/// Checks that the client may describe a resource's configs. Unknown resource types are rejected elsewhere.
 fn check(ctx: &RequestContext, resource: &DescribeConfigsResource) -> Result<(), Refusal> {
     let right = match ConfigKind::from_code(resource.resource_type) {
         Some(ConfigKind::Topic) => ctx.check_topic(&resource.resource_name),
@@ -78,7 +78,7 @@ fn check(ctx: &RequestContext, resource: &DescribeConfigsResource) -> Result<(),
     right.map_err(|code| Refusal::with_text(code, code.message()))
 }
 
-/// What the request wants beside names and values.
+/// The optional fields to include in the response.
 #[derive(Clone, Copy)]
 struct Shown {
     synonyms: bool,
@@ -99,7 +99,8 @@ fn only_wanted(
     configs
 }
 
-/// For `ottla cluster upgrade status`. It cannot be set, so only a client that asks for it by name gets it.
+/// The `ottla.version` pseudo-config, used by `ottla cluster upgrade status`. It cannot be set, so it is returned only
+/// if requested by name.
 fn release() -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: Str::from_static("ottla.version"),

@@ -1,4 +1,4 @@
-//! DescribeGroups (15): classic groups in detail.
+//! DescribeGroups (15): describes classic groups.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use ottla_protocol::describe_groups_response::{
 use crate::coordinated::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// First version that has the allowed operations.
+/// First version that includes the authorized operations.
 const OPERATIONS: i16 = 3;
-/// First version that has an error for a group that does not exist (KIP-1043).
+/// First version that returns an error for an unknown group (KIP-1043).
 const NOT_FOUND: i16 = 6;
 
 /// Handles one request.
@@ -48,14 +48,14 @@ pub(crate) fn handle(
 
 fn described(response: Response) -> Vec<Described> {
     let Response::DescribeGroups(groups) = response else {
-        unreachable!("DescribeGroups was asked")
+        unreachable!("expected a DescribeGroups response")
     };
     groups
 }
 
-/// `asker` is the request if its client wants to know what it may do.
+/// `requester` is set if the client requested its authorized operations.
 fn wire(group: Described, version: i16, asker: Option<&RequestContext>) -> DescribedGroup {
-    // Before version 6 a group that does not exist is reported as dead.
+    // Before version 6, an unknown group is reported as Dead.
     let hidden = version < NOT_FOUND && group.error == Some(GroupError::GroupIdNotFound);
     let error = group.error.filter(|_| !hidden);
     let message = group.error_message.filter(|_| version >= NOT_FOUND);

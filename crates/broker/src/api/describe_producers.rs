@@ -1,4 +1,4 @@
-//! DescribeProducers (61): the idempotent producers a partition remembers (KIP-664).
+//! DescribeProducers (61): the active idempotent producers of a partition (KIP-664).
 
 use std::sync::Arc;
 

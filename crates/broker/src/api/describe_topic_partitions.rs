@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (75): topics page by page, with eligible leader replicas (KIP-966).
+//! DescribeTopicPartitions (75): paginated topic metadata, including eligible leader replicas (KIP-966).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ fn cursor(topic: &str, partition_index: i32) -> Cursor {
     Cursor { topic_name: Str::from(topic), partition_index }
 }
 
-/// The answer to an invalid cursor: every requested topic gets the error.
+/// The response to an invalid cursor: every requested topic gets the error.
 fn refused(topics: &[TopicRequest]) -> DescribeTopicPartitionsResponse {
     let refused = |topic: &TopicRequest| failed(&topic.name, ErrorCode::InvalidRequest);
     DescribeTopicPartitionsResponse {
@@ -106,7 +106,7 @@ fn unknown(name: &str, ctx: &RequestContext) -> DescribeTopicPartitionsResponseT
     }
 }
 
-/// Describes up to `most` partitions from `first` on, and returns where the rest begins.
+/// Describes up to `limit` partitions starting at `first`. Also returns the index of the next partition, if any.
 fn describe(
     image: &ClusterImage,
     topic: &TopicImage,

@@ -1,4 +1,4 @@
-//! DescribeTransactions (65): transactional ids in detail.
+//! DescribeTransactions (65): describes the state of transactional ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) fn handle(
             let answer = right.map(|()| answers.next());
             let mut state = match answer {
                 Ok(Some(Response::Describe(result))) => state(result),
-                Ok(_) => unreachable!("Describe was asked"),
+                Ok(_) => unreachable!("expected a Describe response"),
                 Err(code) => TransactionState { error_code: code.code(), ..Default::default() },
             };
             state.topics.retain(|topic| ctx.shows_topic(&topic.topic));

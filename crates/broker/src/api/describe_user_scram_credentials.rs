@@ -1,6 +1,6 @@
 //! DescribeUserScramCredentials (50): the SCRAM credentials in the metadata (KIP-554).
 //!
-//! Mechanisms and iterations only. The active controller changes credentials.
+//! Returns only mechanisms and iteration counts. The active controller handles credential changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(crate) fn handle(
     })
 }
 
-/// The answer without the right. As in Kafka, it has the error once more for each user, without names.
+/// The response to an unauthorized client. As in Kafka, it repeats the error for each requested user, without the
+/// names.
 fn barred(
     error: &ApiError,
     request: &DescribeUserScramCredentialsRequest,
@@ -59,7 +60,7 @@ fn describe(
     let results = if asked.is_empty() {
         known.into_iter().map(|(user, infos)| found(user.into(), infos)).collect()
     } else {
-        // Each user is answered once, however often the request names it.
+        // Each user gets one result, even if the request lists it more than once.
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for user in asked {
             *times.entry(user.name.as_str()).or_default() += 1;
@@ -82,7 +83,7 @@ fn describe(
     DescribeUserScramCredentialsResponse { error_message: None, results, ..Default::default() }
 }
 
-/// What every user has, by name.
+/// The credentials of every user, by user name.
 fn credentials(image: &ClusterImage) -> BTreeMap<&str, Vec<CredentialInfo>> {
     let mut users: BTreeMap<&str, Vec<CredentialInfo>> = BTreeMap::new();
     for ((mechanism, user), credential) in image.scram_credentials() {
@@ -120,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks for these users and writes each answer as a line.
+    /// Describes the `requested` users and compares each result with a line of `expected`.
     fn check(asked: Option<&[&str]>, expected: &[&str]) {
         let mut image = ClusterImage::new();
         for (name, mechanism, iterations) in

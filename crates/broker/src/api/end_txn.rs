@@ -1,5 +1,5 @@
-//! EndTxn (26): a client commits or aborts its transaction. The answer comes once the decision is committed; the
-//! markers are written to the partitions afterwards.
+//! EndTxn (26): commits or aborts a transaction. The response is sent once the decision is committed; the markers are
+//! written to the partitions afterwards.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::coordinated::IntoReply;
 use crate::error_code::known_to;
 use crate::request::{Reply, RequestContext};
 
-/// First version whose clients have an epoch for each transaction (KIP-890).
+/// First version that bumps the producer epoch for each transaction (KIP-890).
 const BUMPS_EPOCHS: i16 = 5;
 
 /// Handles one request.
@@ -39,7 +39,7 @@ pub(crate) fn handle(
         None => CoordinatorAnswer::Now(Response::EndTxn(Err(TxnError::InvalidProducerIdMapping))),
     };
     asked.reply(move |answer| {
-        let Response::EndTxn(result) = answer else { unreachable!("EndTxn was asked") };
+        let Response::EndTxn(result) = answer else { unreachable!("expected an EndTxn response") };
         match result {
             Ok((id, epoch)) => {
                 let knows = BUMPS_EPOCHS <= version;

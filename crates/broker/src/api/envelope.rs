@@ -1,7 +1,7 @@
-//! Envelope (58) on a controller listener: a client's request that a broker passes on.
+//! Envelope (58) on a controller listener: a client request forwarded by a broker.
 //!
-//! The inner request is handled as if the client had sent it directly, and its encoded response is put into the answer.
-//! Only requests that may be forwarded are accepted.
+//! The inner request is handled as if the client had sent it directly, and its encoded response is embedded in the
+//! Envelope response. Only forwardable APIs are accepted.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ const FORWARDABLE: &[ApiKey] = &[
     ApiKey::RemoveRaftVoter,
 ];
 
-/// Whether a broker forwards requests of this API instead of answering them.
+/// Whether brokers forward this API to the controller instead of handling it.
 pub(crate) fn is_passed_on(api: ApiKey) -> bool {
     FORWARDABLE.contains(&api)
 }
@@ -57,15 +57,15 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
-    // The sender retries this error, and not a denial.
+    // The sender retries NOT_CONTROLLER, but would not retry an authorization failure.
     if ctx.rights.awaits_acls() {
         return Reply::Now(refused(ErrorCode::NotController));
     }
-    // The client's name in the envelope is believed, so only brokers may send one.
+    // The principal in the envelope is trusted, so only brokers may send one.
     if !ctx.rights.allow_cluster(Operation::ClusterAction) {
         return Reply::Now(refused(ErrorCode::ClusterAuthorizationFailed));
     }
-    // The ACLs of a controller that has just become active are loaded a moment later.
+    // A controller that has just become active may not have loaded its ACLs yet.
     if !parts.quorum.status().active || !parts.authorization.is_loaded() {
         return Reply::Now(refused(ErrorCode::NotController));
     }
@@ -86,7 +86,7 @@ fn inner(
 ) -> Result<(RequestContext, Reader), ErrorCode> {
     let address = ip(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let identity = identity(request.request_principal.as_ref(), address)?;
-    // Errors of the inner request have another code than errors of the envelope.
+    // Errors in the inner request use a different code than errors in the envelope.
     let unreadable = |_| ErrorCode::UnsupportedVersion;
     let mut peek = Reader::new(request.request_data.clone());
     let key = peek.i16("request_api_key").map_err(unreadable)?;
@@ -119,7 +119,7 @@ fn inner(
     Ok((inner, body))
 }
 
-/// The client, as the broker knows it that passes its request on.
+/// Decodes the client identity sent by the forwarding broker.
 fn identity(principal: Option<&Bytes>, address: IpAddr) -> Result<Identity, ErrorCode> {
     let read = |bytes: &Bytes| {
         let mut reader = Reader::new(bytes.clone());
@@ -147,7 +147,7 @@ fn wrap(answer: Answer) -> EnvelopeResponse {
         },
         Answer::Nothing => EnvelopeResponse { response_data: None, error_code: 0 },
         Answer::Close(reason) => {
-            tracing::warn!(%reason, "a forwarded request could not be answered");
+            tracing::warn!(%reason, "failed to handle forwarded request");
             refused(ErrorCode::UnsupportedVersion)
         }
     }

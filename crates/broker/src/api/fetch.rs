@@ -1,12 +1,12 @@
-//! Fetch (1) on a broker listener: record batches for consumers and for followers.
+//! Fetch (1) on a broker listener: serves record batches to consumers and followers.
 //!
-//! A follower's fetch also tells the leader how far the follower's log reaches, which raises the high watermark and may
-//! bring it into the ISR. Consumers may read from a follower too (KIP-392), up to the high watermark that it knows.
+//! A follower's fetch also reports its log end offset to the leader, which advances the high watermark and may add the
+//! follower to the ISR. Consumers may also fetch from a follower (KIP-392), up to that follower's high watermark.
 //!
-//! Long poll: an answer with fewer than `min_bytes` waits up to `max_wait_ms` for a change of one of its partitions,
-//! unless a limit already leaves out records that are there. The first batch found is sent whole even if it is larger
-//! than the limits (KIP-74). Record data is sent as ranges of segment files or, when it is small, from the buffer that
-//! it was read into; it is never copied here.
+//! Long polling: if fewer than `min_bytes` are available, the request waits up to `max_wait_ms` for one of its
+//! partitions to change, unless a size limit already excludes available records. The first batch is always sent in
+//! full, even if it exceeds the limits (KIP-74). Record data is sent as segment file ranges or, if small, from its read
+//! buffer; it is never copied here.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -34,9 +34,9 @@ use barred::Barred;
 mod barred;
 mod response;
 
-/// First version of consumers that may read from a follower (KIP-392).
+/// First version in which consumers may fetch from a follower (KIP-392).
 const FROM_FOLLOWERS: i16 = 11;
-/// How long a fetch of a follower waits if the follower may soon have new partitions to add to its session.
+/// How long a follower's fetch waits when the follower may soon add new partitions to its session.
 const NEWS_WAIT: Duration = Duration::from_millis(10);
 
 /// Handles one request.
@@ -67,7 +67,7 @@ pub(crate) fn handle(
         rack: rack_of(&parts.node, &request),
         reach: Reach::of_consumer(request.isolation_level),
         max_bytes,
-        // Limited to what the answer may hold, and at least one byte.
+        // Capped at the maximum response size, or at one byte if that is zero.
         min_bytes: limit(request.min_bytes, max_bytes.max(1)),
     };
     let read = plan.read(true);
@@ -93,7 +93,7 @@ pub(crate) fn handle(
             Some(changed) => plan.wait_as_replica(&changed, deadline).await,
             None => plan.wait(deadline).await,
         };
-        // The client chooses how long it waits, and may have lost its permission meanwhile.
+        // The client controls the wait time, and its permissions may have been revoked meanwhile.
         let targets = plan.context.targets();
         let barred = Barred::of(&plan.parts.node, &plan.ctx, plan.replica.is_some(), targets);
         if barred != plan.barred {
@@ -108,7 +108,7 @@ fn limit(raw: i32, max: usize) -> usize {
     usize::try_from(raw).unwrap_or_default().min(max)
 }
 
-/// Maximum number of bytes of records in one answer. A consumer gets at most what its quota allows in a whole window.
+/// Maximum number of record bytes in one response. A consumer gets at most what its quota allows over a full window.
 fn most_bytes(
     node: &NodeContext,
     quotas: &Quotas,
@@ -121,7 +121,7 @@ fn most_bytes(
     most.min(allowed.unwrap_or(usize::MAX))
 }
 
-/// The id of the replica that fetches; `None` for a consumer.
+/// The id of the fetching replica; `None` for a consumer.
 pub(crate) fn replica(request: &FetchRequest, version: i16) -> Option<NodeId> {
     NodeId::from_wire(match version {
         15.. => request.replica_state.replica_id,
@@ -129,12 +129,12 @@ pub(crate) fn replica(request: &FetchRequest, version: i16) -> Option<NodeId> {
     })
 }
 
-/// The kind of client that metrics count the request for.
+/// Whether metrics attribute the request to a client or a follower.
 pub(crate) fn sender(ctx: &RequestContext, request: &FetchRequest) -> Sender {
     replica(request, ctx.version).map_or(Sender::Client, |_| Sender::Follower)
 }
 
-/// A follower that fetches.
+/// The follower that sent the fetch.
 #[derive(Clone, Copy)]
 struct Replica {
     node: NodeId,
@@ -145,10 +145,10 @@ struct Replica {
 impl Replica {
     fn of(own: &NodeContext, request: &FetchRequest, version: i16) -> Option<Self> {
         let node = replica(request, version)?;
-        // Requests before version 15 have no epoch; the field has its default.
+        // Requests before version 15 carry no broker epoch, so the field has its default value.
         let epoch = BrokerEpoch::from_wire(request.replica_state.replica_epoch);
         let image = own.image.load();
-        // A follower without an epoch is taken for the registered broker.
+        // A follower that sends no epoch is assumed to be the registered broker.
         let eligible = image.broker(node).is_some_and(|broker| {
             broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
         });
@@ -209,7 +209,7 @@ fn read_targets(request: &FetchRequest, uses_ids: bool) -> (Few<FetchTarget>, Ve
     (targets, forget)
 }
 
-/// Reads a partition that is named twice only once: at its first place, with the parameters of its last mention.
+/// Deduplicates partitions. A repeated partition keeps its first position and its last parameters.
 fn once(targets: Few<FetchTarget>) -> Few<FetchTarget> {
     let mut seen = HashSet::new();
     if targets.len() < 2 || targets.iter().all(|target| seen.insert(&target.key)) {
@@ -227,17 +227,17 @@ fn once(targets: Few<FetchTarget>) -> Few<FetchTarget> {
     kept
 }
 
-/// One fetch request while it waits; its partitions are read again after each change.
+/// A fetch request in progress. While it waits, its partitions are read again after each change.
 struct Plan {
     parts: Arc<Parts>,
     ctx: RequestContext,
     context: FetchContext,
     replica: Option<Replica>,
-    /// What the client may not read.
+    /// The topics that the client is not authorized to read.
     barred: Barred,
-    /// Changes in the partitions of a follower's session.
+    /// The changed partitions of a follower's session.
     changed: Option<Arc<ChangedPartitions>>,
-    /// Rack of a consumer that may be sent to a replica near it.
+    /// The consumer's rack, used to select a preferred read replica.
     rack: Option<Str>,
     reach: Reach,
     max_bytes: usize,
@@ -251,17 +251,17 @@ struct Read {
     bytes: usize,
     /// Bytes from throttled replicas.
     throttled: usize,
-    /// What was left out, since the disk must read it first; counts among the bytes.
+    /// Ranges that were skipped because they must be read from disk first; included in `bytes`.
     on_disk: Vec<FileRange>,
-    /// Some partition has more records than a limit let in.
+    /// Some partition has more records than the size limits allowed.
     full: bool,
-    /// Some partition has an error, a diverging epoch or a preferred replica, which is answered at once.
+    /// Some partition has an error, a diverging epoch or a preferred replica, so the response must be sent immediately.
     urgent: bool,
 }
 
 impl Plan {
-    /// Reads every partition. Only the `first` read of a request takes over the follower's position, and leaves
-    /// out what is not in the page cache.
+    /// Reads every partition. Only the `first` read of a request updates the follower's fetch state and skips data that
+    /// is not in the page cache.
     fn read(&self, first: bool) -> Read {
         let targets = self.context.targets();
         let outcomes = Few::with_capacity(targets.len());
@@ -293,7 +293,7 @@ impl Plan {
     ) -> Result<ReadOutcome, ErrorCode> {
         let partition = self.find(&target.key)?;
         if let Some(changed) = &self.changed {
-            // Registered before the read, so that no change after it is missed.
+            // Register before reading, so that no later change is missed.
             partition.watch(changed, &target.key);
         }
         let reader = match self.replica {
@@ -335,7 +335,7 @@ impl Plan {
         Ok(read)
     }
 
-    /// Whether a throttled replica must wait because more was sent than the limit allows.
+    /// Whether a throttled replica must wait because the replication quota is exceeded.
     fn holds_up(&self, partition: &Partition) -> bool {
         let (parts, now) = (&self.parts, self.parts.node.clock.now());
         let config = &parts.node.config.load().replication;
@@ -343,7 +343,7 @@ impl Plan {
             && parts.replicas.throttles.exceeded_until(End::Leader, config, now).is_some()
     }
 
-    /// A follower in the consumer's rack, unless this leader is in that rack itself.
+    /// Selects a follower in the consumer's rack, unless this leader is in that rack itself.
     fn nearer_replica(&self, partition: &Partition, offset: i64, rack: &str) -> Option<NodeId> {
         let image = self.parts.node.image.load();
         let near = |node: NodeId| {
@@ -366,8 +366,9 @@ impl Plan {
         self.parts.replicas.leader(hosted.as_ref(), id, name, key.1).map_err(|refusal| refusal.code)
     }
 
-    /// The syncs to wait for before a consumer gets a response that it may take for the end of a log. One with records
-    /// waits only if it is the `first` read of its request, and only for records that a producer was told about.
+    /// The syncs to wait for before sending a consumer a response that it could interpret as the end of the log. A
+    /// response with records waits only on the `first` read of its request, and only for records already acknowledged
+    /// to a producer.
     fn pending_commits(&self, read: &Read, first: bool) -> Option<PendingCommits> {
         let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;
@@ -408,7 +409,7 @@ impl Plan {
                     partition.wake_at_change(&wait);
                 }
             }
-            // Data may have come between the last look and the registration.
+            // Data may have arrived between the last read and the registration.
             let read = self.read(false);
             if self.is_enough(&read) {
                 return read;
@@ -422,7 +423,7 @@ impl Plan {
         }
     }
 
-    /// As [`Self::wait`], for a follower: reads only the partitions with changes.
+    /// Like [`Self::wait`], for a follower: reads only the changed partitions.
     async fn wait_as_replica(&mut self, changed: &ChangedPartitions, deadline: MonoTime) -> Read {
         loop {
             let over = self.until(changed, deadline).await;
@@ -434,10 +435,10 @@ impl Plan {
         }
     }
 
-    /// Waits for a change; true if the answer must be sent now.
+    /// Waits for a change; returns true if the response must be sent now.
     async fn until(&self, changed: &ChangedPartitions, deadline: MonoTime) -> bool {
         let parts = &self.parts;
-        // The wait is short while new partitions are expected, because the follower adds them with its next fetch.
+        // Wait only briefly while new partitions are expected, because the follower adds them in its next fetch.
         let newcomers = parts.replicas.new_followers.changed.notified();
         let now = parts.node.clock.now();
         let deadline = match parts.replicas.new_followers.are_expected(now) {

@@ -1,7 +1,6 @@
-//! FindCoordinator (10): which broker coordinates a group or a transactional id.
+//! FindCoordinator (10): finds the coordinator of a group, a transactional id or a share-partition.
 //!
-//! The internal topics of the coordinators are created on first use. Share groups have no coordinators yet: their keys
-//! get an error that clients do not retry, with a message.
+//! The coordinators' internal topics are created on first use.
 
 use std::sync::Arc;
 
@@ -22,9 +21,9 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// First version that asks for several keys.
+/// First version that supports multiple keys.
 const BATCHED: i16 = 4;
-/// First version that may ask for share coordinators.
+/// First version that supports share coordinator lookups.
 const SHARE_FROM: i16 = 6;
 
 /// Handles one request.
@@ -54,7 +53,7 @@ pub(crate) fn handle(
 fn single(found: Result<Node, Refusal>) -> FindCoordinatorResponse {
     match found {
         Ok(node) => FindCoordinatorResponse {
-            // Kafka fills this field even without an error.
+            // Kafka sets this field even on success.
             error_message: Some(Str::from_static("NONE")),
             node_id: node.id,
             host: node.host,
@@ -94,7 +93,7 @@ fn batched(key: &Str, found: Result<Node, Refusal>) -> Coordinator {
     }
 }
 
-/// The partition whose leader coordinates this key, and its topic.
+/// The internal topic and partition whose leader coordinates this key.
 fn place_of(
     coordinators: &Coordinators,
     ctx: &RequestContext,
@@ -119,7 +118,7 @@ fn place_of(
     }
 }
 
-/// Reads `group:topic id:partition`; the group may have colons too.
+/// Parses `group:topic id:partition`. The group id may itself contain colons.
 fn share_key(text: &str) -> Option<ShareKey> {
     let (rest, partition) = text.rsplit_once(':')?;
     let (group, topic) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
@@ -127,7 +126,7 @@ fn share_key(text: &str) -> Option<ShareKey> {
     Some(ShareKey { group: group.into(), topic: TopicId(topic.parse().ok()?), partition })
 }
 
-/// The endpoint of the leader of an internal topic's partition. If the topic does not exist, its creation is requested.
+/// The endpoint of the leader of an internal topic partition. Requests the topic's creation if it does not exist.
 fn leader_of(
     node: &NodeContext,
     topic_creation: &Arc<TopicCreation>,

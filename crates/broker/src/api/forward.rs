@@ -1,4 +1,4 @@
-//! Passes requests of clients on to the active controller, each wrapped in an Envelope.
+//! Forwards client requests to the active controller, each wrapped in an Envelope.
 
 use std::net::SocketAddr;
 
@@ -10,10 +10,10 @@ use ottla_protocol::{DefaultPrincipalData, EnvelopeRequest, RequestHeader, Respo
 use crate::authentication::Identity;
 use crate::request::{Pending, Reply, RequestContext};
 
-/// Forwards a client's request in an Envelope, and returns the controller's answer.
+/// Forwards a client's request in an Envelope and returns the controller's response.
 ///
-/// If the controller changes, the request is retried until the time limit; then the connection is closed, which
-/// makes every client retry.
+/// If the controller changes, the request is retried until it times out. The connection is then closed, which makes any
+/// client retry.
 pub(crate) fn forward<Q, R>(forwarder: &Forwarder, ctx: &RequestContext, request: &Q) -> Reply<R>
 where
     Q: Message,
@@ -35,15 +35,15 @@ where
             },
             Err(error) => {
                 let api = ctx.api.name();
-                Reply::Close(format!("{api} could not be passed on: {error}").into())
+                Reply::Close(format!("failed to forward {api} to the controller: {error}").into())
             }
         }
     });
     Reply::Later(wait)
 }
 
-/// Sends a request of this broker in the name of a client, so that the controller applies the client's ACLs and quotas.
-/// `ctx` has the API and the version of `request`.
+/// Sends a request on behalf of a client, so that the controller applies the client's ACLs and quotas. `ctx` must have
+/// the API and version of `request`.
 pub(crate) async fn send_for_client<Q: Message, R: Message>(
     forwarder: &Forwarder,
     ctx: &RequestContext,
@@ -77,7 +77,7 @@ fn envelope<Q: Message>(
     })
 }
 
-/// Who the client is, encoded as by Kafka's default principal builder.
+/// Encodes the client's principal in the format of Kafka's default principal builder.
 fn principal(identity: &Identity) -> Result<Bytes, ottla_codec::EncodeError> {
     let principal = DefaultPrincipalData {
         type_: Str::from(identity.principal.kind()),
@@ -98,7 +98,7 @@ fn unwrap<R: Message>(ctx: &RequestContext, data: Bytes) -> Result<R, ForwardErr
     decode_exact(reader.rest(), ctx.version).map_err(codec)
 }
 
-/// Concatenates parts that are all in memory; `None` if one is in a file.
+/// Concatenates in-memory parts; returns `None` if any part is a file range.
 pub(crate) fn join(parts: &[Part]) -> Option<Bytes> {
     let mut writer = Writer::default();
     for part in parts {

@@ -31,6 +31,8 @@ pub(crate) fn handle(
 }
 
 fn answer(response: Response) -> HeartbeatResponse {
-    let Response::Heartbeat(result) = response else { unreachable!("Heartbeat was asked") };
+    let Response::Heartbeat(result) = response else {
+        unreachable!("expected a Heartbeat response")
+    };
     HeartbeatResponse { error_code: group_code(result.err()), ..Default::default() }
 }

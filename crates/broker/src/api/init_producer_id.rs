@@ -1,6 +1,6 @@
 //! InitProducerId (22): assigns a producer id and epoch.
 //!
-//! Without a transactional id every call hands out a new one; with one the transaction coordinator decides.
+//! Without a transactional id, every request gets a new producer id. Otherwise the transaction coordinator assigns it.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(crate) fn handle(
         });
         return coordinators.transactions.ask(request).reply(move |response| {
             let Response::InitProducerId(result) = response else {
-                unreachable!("InitProducerId was asked")
+                unreachable!("expected an InitProducerId response")
             };
             let told = |error| known_to(ApiKey::InitProducerId, version, txn_error(error));
             answer(result.map_err(told))
@@ -58,7 +58,7 @@ pub(crate) fn handle(
 fn check(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
         let may_write = || ctx.rights.allow_some(Operation::Write, ResourceType::Topic);
-        // The last check repeats the first, so that the denial is in the audit log.
+        // The last check repeats the first so that the denial is written to the audit log.
         let is_allowed = || may_write() || ctx.rights.allow_cluster(Operation::IdempotentWrite);
         return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });
     };
@@ -70,7 +70,7 @@ fn check(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), Er
     }
 }
 
-/// The id and epoch that the client already has, if it sends them.
+/// The client's current producer id and epoch, if it sent them.
 fn expected(request: &InitProducerIdRequest) -> Result<Option<Credentials>, ErrorCode> {
     match (request.producer_id, request.producer_epoch) {
         (-1, -1) => Ok(None),

@@ -13,11 +13,11 @@ use ottla_types::{Generation, Uuid};
 use crate::coordinated::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// First version whose new members are told their id and must join again with it (KIP-394).
+/// First version in which a new member is assigned an id and must rejoin with it (KIP-394).
 const MEMBER_ID_REQUIRED: i16 = 4;
 /// First version in which a missing protocol is null instead of empty.
 const NULL_PROTOCOL: i16 = 7;
-/// First version that can say that no assignment is needed (KIP-814).
+/// First version that can tell the leader to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT: i16 = 9;
 
 /// Handles one request.
@@ -54,7 +54,7 @@ fn join(
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
         client_id: ctx.client().to_owned(),
-        // Java prints an address without a host name this way.
+        // This is how Java formats an address without a host name.
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
         session_timeout: millis(request.session_timeout_ms),
         rebalance_timeout: millis(rebalance_timeout),
@@ -79,13 +79,15 @@ pub(super) fn random_uuid() -> Uuid {
     Uuid(bytes)
 }
 
-/// A duration from a request; a negative one counts as zero.
+/// Converts a request field to a duration; negative values become zero.
 fn millis(raw: i32) -> Duration {
     Duration::from_millis(u64::try_from(raw).unwrap_or_default())
 }
 
 fn answer(response: Response, version: i16) -> JoinGroupResponse {
-    let Response::JoinGroup(joined) = response else { unreachable!("JoinGroup was asked") };
+    let Response::JoinGroup(joined) = response else {
+        unreachable!("expected a JoinGroup response")
+    };
     let protocol = joined.protocol_name.as_deref().filter(|name| !name.is_empty());
     let protocol_name = match protocol {
         None if version < NULL_PROTOCOL => Some(Str::default()),

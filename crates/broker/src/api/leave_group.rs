@@ -11,7 +11,7 @@ use ottla_protocol::leave_group_response::{LeaveGroupResponse, MemberResponse};
 use crate::coordinated::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// First version with several members (KIP-345).
+/// First version that supports multiple members (KIP-345).
 const BATCHED: i16 = 3;
 
 /// Handles one request.
@@ -43,9 +43,11 @@ pub(crate) fn handle(
 }
 
 fn answer(response: Response, version: i16) -> LeaveGroupResponse {
-    let Response::LeaveGroup(left) = response else { unreachable!("LeaveGroup was asked") };
+    let Response::LeaveGroup(left) = response else {
+        unreachable!("expected a LeaveGroup response")
+    };
     if version < BATCHED {
-        // With one member, its error is also the error of the answer.
+        // Older versions have a single member, whose error becomes the top-level error.
         let error = left.error.or_else(|| left.members.first().and_then(|member| member.error));
         return LeaveGroupResponse { error_code: group_code(error), ..Default::default() };
     }

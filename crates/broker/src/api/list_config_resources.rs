@@ -1,4 +1,4 @@
-//! ListConfigResources (74): which resources have configs (KIP-1142).
+//! ListConfigResources (74): lists the resources that have configs (KIP-1142).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ottla_types::ErrorCode;
 
 use crate::request::{Reply, RequestContext};
 
-/// Resource types that are listed if the request names none.
+/// The resource types to list if the request specifies none.
 const ALL: [ConfigKind; 5] = [
     ConfigKind::Topic,
     ConfigKind::Broker,
@@ -32,7 +32,7 @@ pub(crate) fn handle(
         return Reply::Now(ListConfigResourcesResponse { error_code, ..Default::default() });
     }
     let kinds: Option<BTreeSet<i8>> = match (ctx.version, request.resource_types.as_slice()) {
-        // Version 0 listed client metrics subscriptions only.
+        // Version 0 lists only client metrics subscriptions.
         (0, _) => Some(BTreeSet::from([ConfigKind::ClientMetrics.code()])),
         (_, []) => Some(ALL.iter().map(|kind| kind.code()).collect()),
         (_, types) => {

@@ -1,4 +1,4 @@
-//! ListGroups (16): the groups that this broker coordinates, and that the client may see.
+//! ListGroups (16): the groups that this broker coordinates and the client may describe.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn handle(
     let ctx = ctx.clone();
     reply_all(coordinators.groups.ask_all(&Request::ListGroups(filter)), move |responses| {
         let mut response = answer(responses);
-        // A client that may see the cluster sees all groups.
+        // A client with Describe permission on the cluster sees all groups.
         if ctx.check_cluster().is_err() {
             response.groups.retain(|group| ctx.check_group(&group.group_id).is_ok());
         }
@@ -31,11 +31,13 @@ pub(crate) fn handle(
     })
 }
 
-/// Joins the lists of all shards; a shard that has moved to another broker adds nothing.
+/// Merges the lists of all shards, skipping shards that have moved to another broker.
 fn answer(responses: Vec<Response>) -> ListGroupsResponse {
     let mut groups = Vec::new();
     for response in responses {
-        let Response::ListGroups(listed) = response else { unreachable!("ListGroups was asked") };
+        let Response::ListGroups(listed) = response else {
+            unreachable!("expected a ListGroups response")
+        };
         match listed {
             Ok(listed) => groups.extend(listed.into_iter().map(wire)),
             Err(GroupError::NotCoordinator) => {}

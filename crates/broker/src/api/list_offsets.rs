@@ -1,6 +1,7 @@
-//! ListOffsets (2): the offset of a timestamp, or one of the special positions.
+//! ListOffsets (2): looks up an offset by timestamp, or a special offset such as earliest or latest.
 //!
-//! Acknowledged records are counted: if a sync that commits them is still pending, the answer waits for it.
+//! The result includes all acknowledged records: if the sync that commits them is still pending, the response waits for
+//! it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ pub(crate) fn handle(
     })
 }
 
-/// The answer for a topic that the client may not see.
+/// The response for a topic that the client may not describe.
 fn refused(version: i16, topic: &ListOffsetsTopic, code: ErrorCode) -> ListOffsetsTopicResponse {
     let partitions = topic.partitions.iter();
     let partitions =
@@ -75,7 +76,7 @@ fn look_up(
             }
         }
     }
-    // A partition that the request names twice gets one answer, an error.
+    // A partition that is listed twice gets a single result, which is an error.
     let mut refused = HashSet::new();
     let topics = request
         .topics
@@ -118,7 +119,7 @@ fn find(
     leader.seek(seek, reach, partition.current_leader_epoch)
 }
 
-/// Decodes the special timestamps, each valid from some version on.
+/// Decodes the special timestamps, each of which requires a minimum version.
 fn seek(timestamp: i64, version: i16) -> Result<Seek, ErrorCode> {
     let (seek, since) = match timestamp {
         0.. => (Seek::Timestamp(timestamp), 0),
@@ -126,7 +127,7 @@ fn seek(timestamp: i64, version: i16) -> Result<Seek, ErrorCode> {
         -2 => (Seek::Earliest, 0),
         -3 => (Seek::MaxTimestamp, 7),
         -4 => (Seek::Earliest, 8),
-        // There is no tiered storage, so there is no such offset.
+        // Tiered storage is not supported, so these offsets never exist.
         -5 => (Seek::Nowhere, 9),
         -6 => (Seek::Nowhere, 11),
         _ => return Err(ErrorCode::UnsupportedVersion),

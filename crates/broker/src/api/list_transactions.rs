@@ -1,4 +1,4 @@
-//! ListTransactions (66): the transactional ids that this broker coordinates, and that the client may see.
+//! ListTransactions (66): the transactional ids that this broker coordinates and the client may describe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) fn handle(
             .iter()
             .filter_map(|id| ProducerId::from_wire(*id))
             .collect(),
-        // If all states are unknown the set is empty, and no transaction matches.
+        // If all requested states are unknown, the set is empty and no transaction matches.
         states: (!request.state_filters.is_empty())
             .then(|| known.into_iter().filter_map(|(_, status)| status).collect()),
         longer_than: u64::try_from(request.duration_filter).ok().map(Duration::from_millis),
@@ -46,10 +46,10 @@ pub(crate) fn handle(
     reply_all(coordinators.transactions.ask_all(&Request::List(filter)), move |answers| {
         let mut all = Vec::new();
         for answer in answers {
-            let Response::List(listed) = answer else { unreachable!("List was asked") };
+            let Response::List(listed) = answer else { unreachable!("expected a List response") };
             match listed {
                 Ok(listed) => all.extend(listed),
-                // The shard has moved to another broker since the request came.
+                // The shard has moved to another broker since the request arrived.
                 Err(TxnError::NotCoordinator) => {}
                 Err(error) => {
                     let error_code = txn_error(error).code();

@@ -1,4 +1,4 @@
-//! DescribeLogDirs (35) and AlterReplicaLogDirs (34): which replicas are in which log directory.
+//! DescribeLogDirs (35) and AlterReplicaLogDirs (34): describe and change the log directories of replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) fn describe(
         }
     };
     let views = replicas.directories.views();
-    // Before metadata.version 4.3-IV0 the controller does not know of cordoned directories.
+    // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
     let tells_cordoned = version.is_some_and(|version| version.cordoned_directories());
     let is_offline = |(place, view): (usize, &DirectoryView)| view.offline.then_some(place);
@@ -86,8 +86,8 @@ pub(crate) fn describe(
     Reply::Now(DescribeLogDirsResponse { results, ..Default::default() })
 }
 
-/// Handles AlterReplicaLogDirs: starts to move an existing replica, and remembers the directory for one that does not
-/// exist yet.
+/// Handles AlterReplicaLogDirs. Starts moving an existing replica, or records the preferred directory for a replica
+/// that does not exist yet.
 pub(crate) fn alter(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
@@ -116,7 +116,7 @@ pub(crate) fn alter(
     Reply::Now(AlterReplicaLogDirsResponse { results, ..Default::default() })
 }
 
-// The order of the checks is Kafka's (ReplicaManager.alterReplicaLogDirs).
+// The checks run in the same order as in Kafka (ReplicaManager.alterReplicaLogDirs).
 fn place(
     replicas: &ReplicaManager,
     path: &str,

@@ -1,7 +1,7 @@
-//! Metadata (3): brokers, topics and partitions as one listener's clients see them.
+//! Metadata (3): brokers, topics and partitions, with the endpoints of the request's listener.
 //!
-//! A topic that does not exist may be created; as in Kafka, the client gets an error that it retries. A client that may
-//! not see a topic is not told whether it exists.
+//! A missing topic may be auto-created; as in Kafka, the client gets a retriable error meanwhile. The response does not
+//! reveal whether a topic exists to a client that may not describe it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub(crate) fn handle(
     Reply::Now(response)
 }
 
-/// Says what the client may do with a topic that it may see, even if there is no such topic.
+/// Sets the authorized operations of a topic that the client may describe, even if the topic does not exist.
 fn tell_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
     let is_hidden = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
     if let Some(name) = topic.name.as_deref().filter(|_| !is_hidden) {
@@ -89,8 +89,8 @@ fn ask_once(asked: &mut Vec<MetadataRequestTopic>) {
     });
 }
 
-/// Answers a request by topic id in versions 10 and 11, which have ids but do not support such requests: every topic
-/// gets the error.
+/// Rejects a request by topic id in versions 10 and 11, which have the field but do not support it. Every topic gets
+/// the error.
 fn ids_too_early(asked: &[MetadataRequestTopic]) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -101,7 +101,7 @@ fn ids_too_early(asked: &[MetadataRequestTopic]) -> MetadataResponse {
     MetadataResponse { topics: asked.iter().map(refused).collect(), ..Default::default() }
 }
 
-/// A broker that can take requests for the controller: this one if it is alive.
+/// The broker to report as the controller: this one if it is unfenced, otherwise any unfenced broker.
 pub(crate) fn some_alive_broker(node: &NodeContext, image: &ClusterImage) -> Option<NodeId> {
     let alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
     Some(node.id()).filter(alive).or_else(|| image.brokers().keys().copied().find(alive))
@@ -119,7 +119,8 @@ fn brokers(image: &ClusterImage, listener: &str) -> Vec<MetadataResponseBroker> 
         .collect()
 }
 
-/// Answers for the topics of a request, and those that may be created. As in Kafka, refusals come last.
+/// Returns the results for the requested topics, and the missing topics that may be auto-created. As in Kafka,
+/// unauthorized topics come last.
 fn answers(
     image: &ClusterImage,
     asked: &[MetadataRequestTopic],
@@ -134,7 +135,7 @@ fn answers(
             let right = image.topic_by_id(id).map_or(Ok(()), |found| ctx.check_topic(&found.name));
             match right {
                 Ok(()) => answers.push(by_id(image, id, ctx)),
-                // The id is no secret, but the name is.
+                // The topic id is not secret, but the name is.
                 Err(code) => hidden.push(barred(code, None, id)),
             }
             continue;
@@ -235,7 +236,7 @@ fn problem_code(problem: ReplicaProblem, version: i16) -> ErrorCode {
     }
 }
 
-/// Node ids as a response carries them.
+/// Converts node ids to their wire form.
 pub(crate) fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.to_wire()).collect()
 }
@@ -251,7 +252,8 @@ mod tests {
         MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() }
     }
 
-    /// Names and error codes of the answers to `a` and `b`, which do not exist, and what may be created.
+    /// Requests the missing topics `a` and `b`. Returns their names and error codes, and the topics that may be
+    /// auto-created.
     fn ask(may: Option<May<'_>>, auto_create: bool) -> String {
         let ctx = request_of(ApiKey::Metadata, 12, may);
         let (answers, missing) =

@@ -1,6 +1,6 @@
-//! The APIs that each listener offers, and their handlers, one file for each.
+//! The APIs that each listener supports, and their handlers, one per file.
 //!
-//! Only what is implemented is advertised.
+//! Only implemented APIs are advertised.
 
 pub(crate) mod acls;
 pub(crate) mod add_offsets_to_txn;
@@ -61,7 +61,7 @@ use crate::request::ListenerKind;
 
 pub(crate) use route::route;
 
-/// APIs that a broker listener offers.
+/// APIs supported on a broker listener.
 const BROKER: &[ApiKey] = &[
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -142,7 +142,7 @@ const BROKER: &[ApiKey] = &[
     ApiKey::RemoveRaftVoter,
 ];
 
-/// APIs that a controller listener offers.
+/// APIs supported on a controller listener.
 const CONTROLLER: &[ApiKey] = &[
     ApiKey::Fetch,
     ApiKey::SaslHandshake,
@@ -182,7 +182,7 @@ const CONTROLLER: &[ApiKey] = &[
     ApiKey::UpdateRaftVoter,
 ];
 
-/// APIs of a listener, in order of their keys, with the versions that it advertises.
+/// The APIs and version ranges that a listener advertises, sorted by API key.
 pub(crate) fn advertised(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
     let list = match kind {
         ListenerKind::Broker => BROKER,
@@ -192,7 +192,7 @@ pub(crate) fn advertised(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
         .iter()
         .map(|&api| {
             let (low, high) = (*api.versions().start(), newest(api));
-            // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are refused.
+            // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are rejected.
             (api, if api == ApiKey::Produce { 0 } else { low }, high)
         })
         .collect();
@@ -211,7 +211,7 @@ pub(crate) fn offers(kind: ListenerKind, api: ApiKey, version: i16) -> bool {
 
 fn newest(api: ApiKey) -> i16 {
     match api {
-        // Version 1 has the topology descriptions of Kafka 4.4.
+        // Version 1 adds the topology descriptions of Kafka 4.4, which are not supported.
         ApiKey::StreamsGroupDescribe => 0,
         _ => api.latest_stable_version(),
     }

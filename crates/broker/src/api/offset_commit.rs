@@ -1,8 +1,7 @@
-//! OffsetCommit (8): offsets of a group are stored.
+//! OffsetCommit (8): commits offsets for a group.
 //!
-//! Unknown topics and partitions, and those that the client may not read, are refused here; the rest goes to the
-//! group's coordinator. Since version 10 topics
-//! are named by id.
+//! Unknown or unauthorized topics and partitions are rejected here; the rest is sent to the group coordinator. Since
+//! version 10, topics are identified by id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +26,9 @@ use crate::api::by_topic::ByTopic;
 use crate::coordinated::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// First version that names topics by id (KIP-848).
+/// First version that identifies topics by id (KIP-848).
 const TOPIC_IDS: i16 = 10;
-/// First version that has an error for a group that does not exist.
+/// First version that returns an error for an unknown group.
 const GROUP_ID_NOT_FOUND: i16 = 9;
 /// Last version with a retention time.
 const RETENTION_TO: i16 = 4;
@@ -71,7 +70,7 @@ pub(crate) fn handle(
         .reply(move |response| answer(response, answers))
 }
 
-/// The answer if the client has no right to the group or the transactional id: every partition has the error.
+/// The response to a client that is not authorized for the group or transactional id. Every partition gets the error.
 pub(super) fn refused(
     topics: impl IntoIterator<Item = OffsetCommitRequestTopic>,
     by_id: bool,
@@ -82,7 +81,8 @@ pub(super) fn refused(
     answers.done()
 }
 
-/// Finds the topic and its existing partitions, if the client may read it; others are answered with an error.
+/// Resolves a topic and returns its existing partitions. Adds an error to `builder` for each unknown or unauthorized
+/// partition.
 pub(super) fn resolve(
     image: &ClusterImage,
     ctx: &RequestContext,
@@ -95,7 +95,7 @@ pub(super) fn resolve(
         if by_id { image.topic_by_id(id) } else { image.topic(&topic.name) };
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-    // An id without a topic has no name that could be asked about.
+    // An unknown topic id has no name to authorize.
     let name = if by_id { found.map(|found| found.name.as_str()) } else { Some(&*topic.name) };
     let right = name.map_or(Ok(()), |name| ctx.check_topic(name));
     let found = match right.and_then(|()| found.ok_or(unknown)) {
@@ -134,7 +134,9 @@ fn wanted(index: PartitionIndex, partition: OffsetCommitRequestPartition) -> Off
 }
 
 pub(super) fn answer(response: Response, mut answers: Answers) -> OffsetCommitResponse {
-    let Response::OffsetCommit(topics) = response else { unreachable!("OffsetCommit was asked") };
+    let Response::OffsetCommit(topics) = response else {
+        unreachable!("expected an OffsetCommit response")
+    };
     for topic in topics {
         for (index, result) in topic.partitions {
             let code = group_code(result.err());
@@ -144,21 +146,21 @@ pub(super) fn answer(response: Response, mut answers: Answers) -> OffsetCommitRe
     answers.done()
 }
 
-/// The answer under construction: first what was refused here, then the coordinator's results.
+/// Builds the response: first the partitions rejected here, then the coordinator's results.
 pub(super) struct Answers {
     by_id: bool,
     topics: ByTopic<(TopicId, String), OffsetCommitResponseTopic>,
 }
 
 impl Answers {
-    /// Starts without answers; `by_id` says that the request names topics by id.
+    /// Creates an empty builder. `by_id` is set if the request identifies topics by id.
     pub(super) fn new(by_id: bool) -> Self {
         Self { by_id, topics: ByTopic::new() }
     }
 
-    /// Answers one partition.
+    /// Adds the result for one partition.
     pub(super) fn add(&mut self, name: &str, id: TopicId, partition_index: i32, error_code: i16) {
-        // The answer has either the id or the name, by its version.
+        // The response carries either the id or the name, depending on its version.
         let (id, name) = if self.by_id { (id, "") } else { (TopicId::default(), name) };
         let topic = self.topics.topic((id, name.to_owned()), || OffsetCommitResponseTopic {
             name: Str::from(name),
@@ -170,7 +172,7 @@ impl Answers {
         }
     }
 
-    /// Answers all partitions of a topic with an error.
+    /// Adds an error for every partition of a topic.
     fn refuse(&mut self, topic: &OffsetCommitRequestTopic, code: ErrorCode) {
         for partition in &topic.partitions {
             let index = partition.partition_index;
@@ -178,7 +180,7 @@ impl Answers {
         }
     }
 
-    /// The answer.
+    /// Returns the finished response.
     pub(super) fn done(self) -> OffsetCommitResponse {
         OffsetCommitResponse { topics: self.topics.into_topics(), ..Default::default() }
     }

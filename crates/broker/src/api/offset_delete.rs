@@ -58,7 +58,9 @@ pub(crate) fn handle(
 }
 
 fn answer(response: Response, refused: Answers) -> OffsetDeleteResponse {
-    let Response::OffsetDelete(result) = response else { unreachable!("OffsetDelete was asked") };
+    let Response::OffsetDelete(result) = response else {
+        unreachable!("expected an OffsetDelete response")
+    };
     let deleted = match result {
         Ok(deleted) => deleted,
         Err(error) => {
@@ -75,7 +77,7 @@ fn answer(response: Response, refused: Answers) -> OffsetDeleteResponse {
     OffsetDeleteResponse { topics: topics.into_topics(), ..Default::default() }
 }
 
-/// Adds a partition to its topic.
+/// Adds a partition result to its topic.
 fn add(topics: &mut Answers, name: &str, partition_index: i32, error_code: i16) {
     let make = || OffsetDeleteResponseTopic { name: Str::from(name), ..Default::default() };
     if let Some(topic) = topics.topic(name.to_owned(), make) {

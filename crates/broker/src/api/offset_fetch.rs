@@ -1,8 +1,8 @@
 //! OffsetFetch (9): returns the committed offsets of groups.
 //!
-//! Since version 8 a request may name several groups. Versions before 2 have no error field for the group, so its error
-//! is repeated for each partition. Since version 10 topics are named by id. Offsets of topics that the client may not
-//! see are refused, or left out if it asks for all.
+//! Since version 8, a request may list several groups. Versions before 2 have no group-level error field, so the error
+//! is repeated for each partition. Since version 10, topics are identified by id. Topics that the client may not
+//! describe get an error, or are omitted if it requests all topics.
 
 use std::sync::Arc;
 
@@ -26,11 +26,11 @@ use ottla_types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use crate::coordinated::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// First version that has an error field for the group.
+/// First version with a group-level error field.
 const GROUP_ERROR: i16 = 2;
-/// First version with several groups (KIP-709).
+/// First version that supports multiple groups (KIP-709).
 const BATCHED: i16 = 8;
-/// First version that names topics by id (KIP-848).
+/// First version that identifies topics by id (KIP-848).
 const TOPIC_IDS: i16 = 10;
 
 /// Handles one request.
@@ -44,9 +44,9 @@ pub(crate) fn handle(
     let require_stable = request.require_stable;
     let asked = groups(request, version).into_iter();
     let plans: Vec<Plan> = asked.map(|group| plan(&image, group, ctx)).collect();
-    // A broker that has lost contact to the controller may have been replaced as coordinator, and its offsets may be
-    // out of date. An exactly-once application that read them would process records twice. Commits fail in this state
-    // because they are not replicated; reads need this check. Kafka has none.
+    // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
+    // stale. An exactly-once application that read them would process records twice. Commits fail in this state because
+    // they are not replicated, but reads need this check. Kafka has no such check.
     let replaced = require_stable && node.is_out_of_touch();
     let asked = plans.iter().map(|plan| {
         let group = plan.group.clone();
@@ -71,7 +71,7 @@ pub(crate) fn handle(
     })
 }
 
-/// The groups of a request in any version.
+/// Extracts the groups from a request of any version.
 fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
     if version >= BATCHED {
         return request.groups;
@@ -89,18 +89,18 @@ fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGr
     vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }]
 }
 
-/// The part of a request for one group that goes to the coordinator, and the part that is answered here.
+/// The request for one group, split into the part sent to the coordinator and the part resolved here.
 struct Plan {
-    /// Set if the client may not see the group; the coordinator is not asked then.
+    /// Set if the client may not describe the group, in which case the coordinator is skipped.
     refused: Option<ErrorCode>,
     group: GroupId,
     member: Option<MemberId>,
     member_epoch: Option<Epoch>,
-    /// Partitions to ask the coordinator for; `None` asks for all.
+    /// The partitions to request from the coordinator; `None` requests all.
     asked: Option<Vec<OffsetFetchTopic>>,
-    /// Topics and partitions of the request that the coordinator is asked for, in order.
+    /// The topics and partitions sent to the coordinator, in the order of the client's request.
     wanted: Vec<(Str, Uuid, Vec<i32>)>,
-    /// Topics whose id is unknown, or that the client may not see.
+    /// Topics with an unknown id, or that the client may not describe.
     failed: Vec<OffsetFetchResponseTopics>,
 }
 
@@ -124,7 +124,7 @@ fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestConte
         } else {
             Ok(topic.name.detached())
         };
-        // The error of a refused group stands for all of its topics.
+        // If the group is denied, its error covers all of its topics.
         let check = |name: Str| match plan.refused {
             Some(_) => Ok(name),
             None => ctx.check_topic(&name).map(|()| name),
@@ -145,7 +145,7 @@ fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestConte
         asked.push(OffsetFetchTopic {
             topic: (&*name).into(),
             topic_id: id,
-            // A negative partition has no offset and is answered here.
+            // A negative partition index has no offset and is not sent to the coordinator.
             partitions: indexes.filter_map(|index| PartitionIndex::from_wire(*index)).collect(),
         });
         plan.wanted.push((name, topic.topic_id, topic.partition_indexes));
@@ -161,7 +161,9 @@ fn group(
     ctx: &RequestContext,
 ) -> OffsetFetchResponseGroup {
     let version = ctx.version;
-    let Response::OffsetFetch(result) = response else { unreachable!("OffsetFetch was asked") };
+    let Response::OffsetFetch(result) = response else {
+        unreachable!("expected an OffsetFetch response")
+    };
     let result = match plan.refused {
         Some(code) => Err(code.code()),
         None => result.map_err(|error| group_code(Some(error))),
@@ -188,7 +190,7 @@ fn group(
     OffsetFetchResponseGroup { group_id, topics, error_code: 0 }
 }
 
-/// A group's error before version 2: repeated for every partition.
+/// Repeats a group-level error for every partition, as versions before 2 require.
 fn refused(wanted: Vec<(Str, Uuid, Vec<i32>)>, code: i16) -> Vec<OffsetFetchResponseTopics> {
     let topic = |(name, topic_id, indexes): (Str, Uuid, Vec<i32>)| OffsetFetchResponseTopics {
         name,
@@ -198,7 +200,7 @@ fn refused(wanted: Vec<(Str, Uuid, Vec<i32>)>, code: i16) -> Vec<OffsetFetchResp
     wanted.into_iter().map(topic).collect()
 }
 
-/// A topic of an answer for all topics; in versions with topic ids, a deleted topic is left out.
+/// Converts one topic of an all-topics response. Versions with topic ids omit deleted topics.
 fn any(
     image: &ClusterImage,
     found: OffsetFetchTopicResult,
@@ -216,7 +218,7 @@ fn any(
     })
 }
 
-/// The results in the order of the request; the coordinator's results have the same order.
+/// The partition results in request order. The coordinator's results are in the same order.
 fn partitions(wanted: &[i32], found: OffsetFetchTopicResult) -> Vec<OffsetFetchResponsePartitions> {
     let mut found = found.partitions.into_iter();
     let answer = |index: &i32| match PartitionIndex::from_wire(*index) {
@@ -253,7 +255,7 @@ fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartit
     }
 }
 
-/// The response in the form of its version.
+/// Builds the response in the format of the given version.
 fn wire(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
     if version >= BATCHED {
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -372,7 +374,7 @@ mod tests {
         for version in BATCHED..TOPIC_IDS {
             assert_eq!(run(version, Ok(())), "top 0 group g 0 t--1:-1/0 t-2:7/0");
         }
-        // Version 10 asks by id, and the id is unknown.
+        // Version 10 requests topics by id, and the id is unknown.
         assert_eq!(run(10, Ok(())), "top 0 group g 0 --1:-1/100 -2:-1/100");
     }
 

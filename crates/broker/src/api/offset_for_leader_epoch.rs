@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch (23): the end offset of a leader epoch, by which clients detect truncation (KIP-320).
+//! OffsetForLeaderEpoch (23): the end offset of a leader epoch, which clients use to detect truncation (KIP-320).
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> Reply<OffsetForLeaderEpochResponse> {
-    // Followers ask about every topic, consumers about those that they may see.
+    // Followers may query any topic; consumers only the topics they may describe.
     let is_follower = ctx.check_cluster().is_ok();
     let mut barred = Vec::new();
     let allowed = request.topics.iter().filter(|topic| {

@@ -1,11 +1,11 @@
-//! Fields that the responses of share and streams groups have in common.
+//! Error fields shared by the responses of share groups and streams groups.
 
 use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_partitions::Refusal;
 
-/// Error code and message of a result.
+/// Converts a result to the error code and message fields of a response.
 pub(super) fn told<T>(result: &Result<T, Refusal>) -> (i16, Option<Str>) {
     match result {
         Ok(_) => (0, None),
@@ -19,7 +19,7 @@ pub(super) fn millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// A response that has only an error.
+/// Builds a response that contains only an error.
 macro_rules! refused {
     ($response:ident, $refusal:expr) => {{
         let (error_code, error_message) = $crate::api::outcome::told::<()>(&Err($refusal));

@@ -1,8 +1,8 @@
 //! Produce (0): appends record batches to partitions this broker leads.
 //!
-//! Order of checks as in Kafka: acks, rights, topic, batch rules of the request version, then the log's
-//! own. acks=0 gets no answer (an error closes the connection), acks=1 answers after the write,
-//! acks=all when the high watermark covers it.
+//! The checks run in the same order as in Kafka: acks, authorization, topic, the batch rules of the request version,
+//! then log validation. With acks=0 there is no response (an error closes the connection). With acks=1 the response is
+//! sent after the write, and with acks=all once the high watermark has passed it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::request::{Reply, RequestContext};
 
 /// Client id that Kafka's own tools use to write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
-/// First version whose answers name the new leader (KIP-951).
+/// First version whose responses include the current leader (KIP-951).
 const LEADER_HINTS: i16 = 10;
 
 /// Handles one request.
@@ -41,8 +41,8 @@ pub(crate) fn handle(
     replies.pop().unwrap_or(Reply::Nothing)
 }
 
-/// Handles requests of one connection that arrived together, with one reply each. Their batches for one partition are
-/// written together.
+/// Handles requests that arrived together on one connection and returns one reply each. Batches for the same partition
+/// are written together.
 pub(crate) fn handle_run(
     parts: &Arc<Parts>,
     requests: Few<(&RequestContext, ProduceRequest)>,
@@ -53,7 +53,7 @@ pub(crate) fn handle_run(
         .enumerate()
         .map(|(number, (ctx, request))| Work::begin(parts, ctx, number, request, &mut appends))
         .collect();
-    // A stable sort, so that the batches of a partition keep their order.
+    // The sort is stable, so a partition's batches keep their order.
     appends.sort_by_key(|append: &Append| Arc::as_ptr(&append.partition));
     let mut appends = appends.into_iter().peekable();
     while let Some(first) = appends.next() {
@@ -67,16 +67,16 @@ pub(crate) fn handle_run(
     works.into_iter().map(|work| work.reply(parts)).collect()
 }
 
-/// A batch on its way to a partition.
+/// A batch waiting to be appended to a partition.
 struct Append {
     partition: Arc<Partition>,
     batch: FromClient,
-    /// Number of the request, and position of the result in its response.
+    /// Index of the request, and position of the result in its response.
     request: usize,
     at: (usize, usize),
 }
 
-/// One partition whose answer waits for the high watermark.
+/// A partition whose result waits for the high watermark.
 struct Waiter {
     partition: Arc<Partition>,
     /// Position of the result in the response.
@@ -84,9 +84,9 @@ struct Waiter {
     appended: Appended,
 }
 
-/// A request that is being handled.
+/// A Produce request in progress.
 struct Work {
-    /// Its number among the requests that are handled together.
+    /// Index among the requests that are handled together.
     number: usize,
     version: i16,
     listener: Arc<str>,
@@ -96,12 +96,12 @@ struct Work {
     waits: Vec<Waiter>,
     failed: Option<ErrorCode>,
     malformed: bool,
-    /// Set if the transaction coordinator must be asked first.
+    /// Set if the transaction coordinator must verify the partitions first.
     entering: Option<Box<transaction::Entering>>,
 }
 
 impl Work {
-    /// Refuses what can be refused before the append, and adds the rest to `appends`.
+    /// Runs the checks that precede the append, and adds the batches that pass to `appends`.
     fn begin(
         parts: &Arc<Parts>,
         ctx: &RequestContext,
@@ -127,7 +127,7 @@ impl Work {
             return work;
         }
         let id = request.transactional_id;
-        // Transactional records need a transactional id, and the right to use it.
+        // Transactional records require a transactional id that the client is authorized to use.
         let may_use = id.as_ref().is_some_and(|id| ctx.check_transactional_id(id).is_ok());
         let barred = !may_use && transaction::is_any_of_one(&request.topic_data);
         let topics = request.topic_data.into_iter();
@@ -169,7 +169,7 @@ impl Work {
                 acks.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequiredAcks)).and_then(|acks| {
                     right?;
                     let partition = replicas.leader(found.as_ref(), id, &topic.name, data.index)?;
-                    // Internal topics are for coordinators only.
+                    // Only coordinators may write to internal topics.
                     if is_internal(partition.topic()) && ctx.client() != ADMIN_CLIENT {
                         return Err(ErrorCode::InvalidTopicException.into());
                     }
@@ -243,7 +243,7 @@ impl Work {
 
     fn reply(mut self, parts: &Arc<Parts>) -> Reply<ProduceResponse> {
         if self.malformed {
-            return Reply::Close("a Produce request without records".into());
+            return Reply::Close("Produce request has null records".into());
         }
         let Some(entering) = self.entering.take() else { return self.answer(parts) };
         let parts = parts.clone();
@@ -260,7 +260,8 @@ impl Work {
     fn answer(self, parts: &Arc<Parts>) -> Reply<ProduceResponse> {
         let Self { version, listener, acks, timeout, mut response, waits, failed, .. } = self;
         if acks == Some(Acks::None) {
-            // The producer reads no answer; as in Kafka, it notices the error by the closed connection (KAFKA-1113).
+            // The producer reads no response, so as in Kafka it learns of the error when the connection closes
+            // (KAFKA-1113).
             return match failed {
                 None => Reply::Nothing,
                 Some(error) => Reply::Close(format!("produce with acks=0 failed: {error}").into()),
@@ -275,7 +276,7 @@ impl Work {
             let mut response =
                 wait_for_high_watermark(&parts.node, &parts.telemetry, response, waits, timeout)
                     .await;
-            // This broker may have lost the leadership while the request waited.
+            // This broker may have lost leadership while the request waited.
             fill_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
             response
         })
@@ -308,7 +309,7 @@ fn answer_at(
     response.responses.get_mut(topic)?.partition_responses.get_mut(place)
 }
 
-/// The records of one partition; they must not be missing.
+/// Wraps one partition's records for the append; fails if there are none.
 fn batch(ctx: &RequestContext, acks: Acks, records: Option<Bytes>) -> Result<FromClient, Refusal> {
     let records = records.unwrap_or_default();
     if records.is_empty() {
@@ -343,7 +344,7 @@ fn refuse(answer: &mut PartitionProduceResponse, refusal: Refusal) {
         .collect();
 }
 
-/// Completes the response when every partition's high watermark covers its append.
+/// Completes the response once every partition's high watermark has passed its append.
 async fn wait_for_high_watermark(
     node: &NodeContext,
     telemetry: &Telemetry,
@@ -362,8 +363,8 @@ async fn wait_for_high_watermark(
     for Waiter { partition, at, appended } in waits {
         let Some(answer) = answer_at(&mut response, at) else { continue };
         if let Err(code) = partition.check_committed(&appended) {
-            // Kafka's clients do not look for a new leader after a timeout. If this broker has lost contact to the
-            // controller, another one may lead, so the error is one that makes clients refresh their metadata.
+            // Kafka clients do not look for a new leader after a timeout. If this broker has lost contact with the
+            // controller, another broker may be the leader, so return an error that triggers a metadata refresh.
             let replaced = code == ErrorCode::RequestTimedOut && node.is_out_of_touch();
             let code = if replaced { ErrorCode::NotLeaderOrFollower } else { code };
             answer.error_code = code.code();
@@ -372,7 +373,7 @@ async fn wait_for_high_watermark(
     response
 }
 
-/// Adds the current leader to errors of a broker that does not lead (KIP-951).
+/// Adds the current leader to NOT_LEADER_OR_FOLLOWER errors (KIP-951).
 fn fill_hints(
     node: &NodeContext,
     replicas: &ReplicaManager,

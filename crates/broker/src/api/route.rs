@@ -1,4 +1,4 @@
-//! The table of handlers: which function answers which API.
+//! The routing table from API keys to handlers.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::dispatch::{serve, serve_from};
 use crate::parts::Parts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
-/// Calls the handler of the request's API. ApiVersions is handled before, by the dispatcher.
+/// Calls the handler for the request's API. The dispatcher handles ApiVersions itself.
 pub(crate) fn route(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.kind {
         ListenerKind::Broker => broker(parts, ctx, body),
@@ -87,7 +87,7 @@ fn broker(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     }
 }
 
-/// Requests of share and streams groups, and all that are forwarded.
+/// Routes share group and streams group requests; all others are forwarded.
 fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     use api::share::{acknowledge, fetch, members, offsets, state};
     match ctx.api {
@@ -113,7 +113,7 @@ fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     }
 }
 
-/// Handlers that brokers and controllers share.
+/// Routes ACL requests, on both brokers and controllers.
 fn acls(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::DescribeAcls => serve(parts, ctx, body, api::acls::describe),
@@ -123,7 +123,7 @@ fn acls(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     }
 }
 
-/// Handlers that brokers and controllers share.
+/// Routes delegation token requests, on both brokers and controllers.
 fn tokens(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     use api::delegation_tokens as tokens;
     match ctx.api {
@@ -135,7 +135,7 @@ fn tokens(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     }
 }
 
-/// Handlers of requests that are forwarded to the active controller unchanged.
+/// Routes requests that are forwarded unchanged to the active controller.
 fn forwarded(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::CreateTopics => {
@@ -235,6 +235,6 @@ fn controller(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled 
 }
 
 fn unserved(api: ApiKey) -> Handled {
-    // Not reached: a test checks that every offered API has a row above.
-    Handled::Now(Answer::Close(format!("{api} has no handler here").into()))
+    // Unreachable: a test checks that every advertised API has a handler above.
+    Handled::Now(Answer::Close(format!("no handler for {api} on this listener").into()))
 }

@@ -1,8 +1,8 @@
-//! SaslHandshake (17) and SaslAuthenticate (36): a client proves who it is.
+//! SaslHandshake (17) and SaslAuthenticate (36): SASL authentication.
 //!
-//! The first names the mechanism. Its messages follow in the second, or, after a handshake of version 0, as frames of
-//! their own without headers. A client that is refused learns it after a pause, against guessing, and its connection
-//! is closed.
+//! SaslHandshake selects the mechanism. The mechanism's messages follow in SaslAuthenticate requests or, after a
+//! version 0 handshake, as raw frames without headers. A failure is reported after a delay, to slow down password
+//! guessing, and the connection is closed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,8 @@ pub(crate) fn handshake(
     let answer = dispatch::answer(&ctx, response, timer);
     let Some(mechanism) = found else {
         Outcome::Failed.count(&parts.node.metrics, &ctx.listener);
-        let reason = format!("the client asks for the SASL mechanism {:?}", &*request.mechanism);
+        let reason =
+            format!("failed authentication: unsupported SASL mechanism {:?}", &*request.mechanism);
         return Handled::Now(with_end(answer, reason));
     };
     let mut access = session.access.lock();
@@ -119,7 +120,7 @@ fn answer(
     }
 }
 
-/// Handles a message of a mechanism that comes without a header; none if the client sends requests.
+/// Handles a raw SASL message, which has no request header. Returns `None` if the connection expects regular requests.
 pub(crate) fn bare(
     parts: &Arc<Parts>,
     session: &ClientSession,
@@ -158,7 +159,7 @@ fn bare_answer(
     }
 }
 
-/// Waits for other keys of the identity provider, if the client shows a token that needs them.
+/// Returns a future that waits for a JWKS refresh, if the client's token is signed with an unknown key.
 fn new_keys(
     parts: &Parts,
     session: &ClientSession,
@@ -174,26 +175,27 @@ fn new_keys(
     login.issuer()?.new_keys(message.token.expose(), parts.node.clock.both())
 }
 
-/// Characters of a user name that the log of a failed authentication shows.
+/// Maximum number of user name characters logged for a failed authentication.
 const USER_SHOWN_MAX: usize = 256;
 
-/// Why a client is refused.
+/// Why an authentication failed.
 struct Refusal {
     code: ErrorCode,
-    /// What it is told.
+    /// The error message for the client.
     told: String,
-    /// What the log says.
+    /// The reason for the broker's log.
     cause: String,
 }
 
 impl Refusal {
     fn new(told: impl Into<String>, cause: &str) -> Self {
         let code = ErrorCode::SaslAuthenticationFailed;
-        Self { code, told: told.into(), cause: format!("authentication failed: {cause}") }
+        Self { code, told: told.into(), cause: format!("failed authentication: {cause}") }
     }
 }
 
-/// Takes the client's next message; returns the broker's, and for how long the client may stay if it is known now.
+/// Processes the client's next SASL message. Returns the broker's reply and, once the client is authenticated, the
+/// session lifetime if it is limited.
 fn advance(
     parts: &Parts,
     session: &ClientSession,
@@ -220,8 +222,9 @@ fn step(
     connection: &ConnectionContext,
     message: &[u8],
 ) -> Result<(Vec<u8>, Option<Duration>), Refusal> {
-    // Stays so if the client fails: it gets one attempt for each connection, however many it has sent already.
-    let refused = Access::Refused("the client was refused before".to_owned());
+    // This state remains if the step fails, so a client gets one attempt per connection even if it has pipelined more.
+    let refused =
+        Access::Refused("authentication has already failed on this connection".to_owned());
     let Access::Exchanging { exchange, mechanism, framed, before } =
         std::mem::replace(access, refused)
     else {
@@ -275,7 +278,7 @@ fn step(
     Ok((answer, lifetime))
 }
 
-/// Closes the connection after an answer.
+/// Closes the connection after sending the response.
 fn with_end(answer: Answer, reason: String) -> Answer {
     match answer {
         Answer::Send(parts) => Answer::SendAndClose(parts, reason.into()),
@@ -291,5 +294,7 @@ fn later(pause: Duration, answer: Answer) -> Handled {
 }
 
 fn unreadable(ctx: &RequestContext, error: &ottla_codec::DecodeError) -> Handled {
-    Handled::Now(Answer::Close(format!("unreadable {}: {error}", ctx.api.name()).into()))
+    Handled::Now(Answer::Close(
+        format!("failed to decode {} request: {error}", ctx.api.name()).into(),
+    ))
 }

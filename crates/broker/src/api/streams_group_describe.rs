@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (89): topology, members and tasks of streams groups.
+//! StreamsGroupDescribe (89): the topology, members and tasks of streams groups.
 
 use std::sync::Arc;
 
@@ -44,7 +44,9 @@ async fn describe(
     check_group(parts, ctx, id)?;
     let answer =
         parts.coordinators.groups.ask_streams(&id.into(), StreamsRequest::Describe).await?;
-    let StreamsResponse::Described(group) = answer else { unreachable!("a description was asked") };
+    let StreamsResponse::Described(group) = answer else {
+        unreachable!("expected a Described response")
+    };
     topics_of(&group.topology).try_for_each(|name| ctx.check_topic(name))?;
     let subtopologies = Some(group.topology.subtopologies.into_iter().map(subtopology).collect());
     Ok(DescribedGroup {

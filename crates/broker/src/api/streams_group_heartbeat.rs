@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat (88): a thread of a Kafka Streams application joins, stays, or leaves (KIP-1071). The internal
-//! topics that its topology lacks are created here.
+//! StreamsGroupHeartbeat (88): joins, maintains or leaves the group membership of a Kafka Streams thread (KIP-1071).
+//! Missing internal topics of the topology are created here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +27,9 @@ use super::outcome::{millis, refused};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
-/// First version whose members tell the offsets of their tasks.
+/// First version in which members report their task offsets.
 const WITH_OFFSETS: i16 = 1;
-/// The interval of heartbeats while internal topics are being created.
+/// The heartbeat interval while internal topics are being created.
 const SOON: Duration = Duration::from_millis(500);
 
 pub(crate) fn handle(
@@ -55,22 +55,22 @@ pub(crate) fn handle(
                 }
                 response(request.member_id, *assignment, ctx.version)
             }
-            Ok(_) => unreachable!("a heartbeat was asked"),
+            Ok(_) => unreachable!("expected a Heartbeat response"),
             Err(refusal) => refused!(StreamsGroupHeartbeatResponse, refusal),
         }
     })
 }
 
-/// Checks the feature, and the client's right to the group.
+/// Checks that streams groups are enabled and that the client is authorized for the group.
 pub(super) fn check_group(parts: &Parts, ctx: &RequestContext, id: &str) -> Result<(), Refusal> {
     if parts.node.image.load().feature("streams.version") < 1 {
-        let text = "streams groups are off; the feature streams.version=1 turns them on";
+        let text = "streams groups are disabled; enable them with the feature streams.version=1";
         return Err(Refusal::with_text(ErrorCode::UnsupportedVersion, text));
     }
     Ok(ctx.check_group(id)?)
 }
 
-/// All topics that a topology names.
+/// All topics that a topology references.
 pub(super) fn topics_of(topology: &Topology) -> impl Iterator<Item = &Str> {
     topology.subtopologies.iter().flat_map(|it| {
         let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
@@ -86,51 +86,51 @@ fn check_topics(ctx: &RequestContext, topology: &Topology) -> Result<(), Refusal
         let text = match TopicName::parse(name) {
             Ok(topic) if !is_internal(&topic) => continue,
             Ok(_) => format!("A topology must not use the internal topic {name}."),
-            Err(error) => format!("The topology has a topic whose name is invalid: {error}"),
+            Err(error) => format!("The topology contains an invalid topic name: {error}"),
         };
         return Err(Refusal::with_string(ErrorCode::StreamsInvalidTopology, text));
     }
     Ok(topics_of(topology).try_for_each(|name| ctx.check_topic(name))?)
 }
 
-/// Checks what needs no state of the group.
+/// Runs the validations that need no group state.
 fn check(it: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Refusal> {
     let lists = [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks];
     let mut parts = it.topology.iter().flat_map(|it| &it.subtopologies);
     let mistake = match it.member_epoch {
         _ if it.instance_id.is_some() => {
-            "Streams groups have no static members; unset group.instance.id."
+            "Streams groups do not support static membership; unset group.instance.id."
         }
         _ if version < WITH_OFFSETS
             && (it.task_offsets.is_some() || it.task_end_offsets.is_some()) =>
         {
-            "Offsets of tasks need version 1."
+            "Task offsets require request version 1 or later."
         }
         _ if parts.any(|it| !it.source_topic_regex.is_empty()) => {
-            "Patterns for source topics need group.protocol=classic."
+            "Source topic patterns require group.protocol=classic."
         }
         _ if it.member_id.trim().is_empty() => "MemberId can't be empty.",
         _ if it.group_id.trim().is_empty() => "GroupId can't be empty.",
         _ if it.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) => {
             "RackId can't be empty."
         }
-        0 if it.rebalance_timeout_ms == -1 => "A member that joins must have a rebalance timeout.",
+        0 if it.rebalance_timeout_ms == -1 => "RebalanceTimeoutMs must be set when joining.",
         0 if !lists.iter().all(|list| list.as_ref().is_some_and(Vec::is_empty)) => {
-            "A member that joins must have three empty lists of tasks."
+            "ActiveTasks, StandbyTasks and WarmupTasks must be empty lists when joining."
         }
-        0 if it.topology.is_none() => "A member that joins must bring its topology.",
+        0 if it.topology.is_none() => "Topology must be set when joining.",
         0 => return Ok(()),
         ..=-2 => "MemberEpoch is invalid.",
-        _ if it.topology.is_some() => "Only a member that joins may bring a topology.",
+        _ if it.topology.is_some() => "Topology may only be set when joining.",
         _ if lists.iter().any(|list| list.is_some() != it.active_tasks.is_some()) => {
-            "All three lists of tasks must be there, or none."
+            "ActiveTasks, StandbyTasks and WarmupTasks must be all null or all non-null."
         }
         _ => return Ok(()),
     };
     Err(Refusal::with_text(ErrorCode::InvalidRequest, mistake))
 }
 
-/// A copy, so that the group does not keep the request's buffer.
+/// Copies the string, so that the group does not retain the request buffer.
 fn own(text: &Str) -> Str {
     Str::from(text.as_str())
 }
@@ -195,7 +195,7 @@ fn subtopology(it: &asked::Subtopology) -> Subtopology {
     }
 }
 
-/// Adds to the status why topics cannot be created; the member's next heartbeat tries again.
+/// Creates the missing internal topics. Any failure is added to the status; the member's next heartbeat retries.
 async fn create_topics(parts: &Parts, ctx: &RequestContext, assignment: &mut StreamsAssignment) {
     let missing = std::mem::take(&mut assignment.missing_topics);
     let forbidden =
@@ -234,7 +234,7 @@ fn response(member_id: Str, it: StreamsAssignment, version: i16) -> StreamsGroup
         it.tasks.as_ref().map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
     };
     let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(list);
-    // A detail may name the client's own texts, and must fit a string of the protocol.
+    // The detail may contain client-supplied strings, and must fit in a protocol string.
     let status = |(code, detail)| answered::Status {
         status_code: code as i8,
         status_detail: Str::from(format!("{detail:.4000}")),

@@ -1,4 +1,4 @@
-//! SyncGroup (14): the leader of a classic group sends the assignment, and every member gets its part.
+//! SyncGroup (14): the leader of a classic group submits the assignment, and each member receives its share of it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, Generation};
 use crate::coordinated::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// First version in which protocol type and name must be there (KIP-559).
+/// First version that requires the protocol type and name (KIP-559).
 const PROTOCOL_MANDATORY: i16 = 5;
 
 /// Handles one request.
@@ -47,7 +47,9 @@ pub(crate) fn handle(
 }
 
 fn answer(response: Response) -> SyncGroupResponse {
-    let Response::SyncGroup(synced) = response else { unreachable!("SyncGroup was asked") };
+    let Response::SyncGroup(synced) = response else {
+        unreachable!("expected a SyncGroup response")
+    };
     SyncGroupResponse {
         error_code: group_code(synced.error),
         protocol_type: synced.protocol_type.as_deref().map(Str::from),

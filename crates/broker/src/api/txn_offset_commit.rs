@@ -1,6 +1,7 @@
-//! TxnOffsetCommit (28): stores offsets of a group in a transaction; they take effect when it commits.
+//! TxnOffsetCommit (28): commits a group's offsets as part of a transaction; they take effect when the transaction
+//! commits.
 //!
-//! The transaction coordinator is asked first, as for transactional records. The rest is as in
+//! As for transactional records, the partition is first verified with the transaction coordinator. The rest works as in
 //! [`offset_commit`](super::offset_commit).
 
 use std::sync::Arc;
@@ -27,11 +28,11 @@ use super::offset_commit::{Answers, answer, refused, resolve};
 use crate::error_code::known_to;
 use crate::request::{Reply, RequestContext};
 
-/// First version whose clients know `TRANSACTION_ABORTABLE`.
+/// First version whose clients support `TRANSACTION_ABORTABLE`.
 const KNOWS_ABORTABLE: i16 = 4;
-/// First version whose clients let the group coordinator add its partition to the transaction (KIP-890).
+/// First version in which the group coordinator adds its partition to the transaction for the client (KIP-890).
 const ADDS: i16 = 5;
-/// First version that names topics by id.
+/// First version that identifies topics by id.
 const TOPIC_IDS: i16 = 6;
 
 /// Handles one request.
@@ -66,7 +67,7 @@ pub(crate) fn handle(
         knows_group_id_not_found: false,
         topics,
     };
-    // Only OffsetCommit may have an empty group id.
+    // Only OffsetCommit allows an empty group id.
     if group.is_empty() {
         refuse(&commit, ErrorCode::InvalidGroupId, &mut answers);
         return Reply::Now(wire(answers.done(), version));
@@ -103,7 +104,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Checks that the group's partition of the offsets topic is in the transaction.
+/// Checks that the group's offsets topic partition is part of the transaction.
 async fn admit(
     node: &NodeContext,
     replicas: &ReplicaManager,
@@ -140,10 +141,10 @@ async fn admit(
     }
 }
 
-/// Maps an error of a partition leader to the error that a group coordinator returns.
+/// Maps a partition leader error to the corresponding group coordinator error.
 const fn of_group(code: ErrorCode) -> ErrorCode {
     match code {
-        // Clients retry this error without looking for the coordinator again, which is not needed here.
+        // Clients retry this error without rediscovering the coordinator, which would be unnecessary here.
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -162,7 +163,7 @@ fn refuse(commit: &OffsetCommit, code: ErrorCode, answers: &mut Answers) {
     }
 }
 
-/// Converts a topic to the form of OffsetCommit.
+/// Converts a topic to its OffsetCommit form.
 fn plain(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers (27): a transaction's coordinator has its markers written to partitions that this broker leads.
+//! WriteTxnMarkers (27): a transaction coordinator writes its markers to partitions that this broker leads.
 
 use std::sync::Arc;
 

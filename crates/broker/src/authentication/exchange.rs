@@ -1,4 +1,4 @@
-//! The messages of one SASL mechanism, from the broker's side: a message comes in, an answer and the next state go out.
+//! The server side of a SASL exchange: each client message yields a reply and the next state.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,21 +13,21 @@ use ottla_types::WallTime;
 use super::Issuer;
 use super::kerberos::{Conversation, Kerberos, Said};
 
-/// A SASL mechanism that a listener can offer.
+/// A SASL mechanism that a listener can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mechanism {
-    /// Name and password in one message.
+    /// User name and password in one message.
     Plain,
     /// Both sides prove that they know the password.
     Scram(ScramMechanism),
-    /// A token of an identity provider.
+    /// A bearer token from an identity provider.
     OAuth,
-    /// A ticket of Kerberos.
+    /// A Kerberos ticket.
     Kerberos,
 }
 
 impl Mechanism {
-    /// The mechanism of this name, if this broker has it.
+    /// The mechanism with this name, if it is supported.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         match name {
             "PLAIN" => Some(Self::Plain),
@@ -37,7 +37,7 @@ impl Mechanism {
         }
     }
 
-    /// Its name in the protocol.
+    /// The mechanism's name in the protocol.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -48,33 +48,33 @@ impl Mechanism {
     }
 }
 
-/// What the broker knows while it checks a client.
+/// The broker state needed to authenticate a client.
 pub(crate) struct Known<'a> {
-    /// Login modules of the listener for this mechanism.
+    /// The listener's login modules for this mechanism.
     pub(crate) modules: &'a [JaasModule],
-    /// Keys of this broker, if the listener takes tickets.
+    /// This broker's Kerberos credentials, if the listener enables GSSAPI.
     pub(crate) kerberos: Option<&'a Kerberos>,
-    /// Whose tokens the listener takes; without it, unsecured ones.
+    /// The listener's identity provider. Without one, unsecured tokens are accepted.
     pub(crate) issuer: Option<&'a Issuer>,
-    /// SCRAM credentials and delegation tokens of the cluster.
+    /// The cluster's SCRAM credentials and delegation tokens.
     pub(crate) image: &'a ClusterImage,
-    /// Makes credentials of users that do not exist.
+    /// Generates decoy credentials for unknown users.
     pub(crate) decoy: &'a ScramDecoy,
     /// Random bytes for this exchange.
     pub(crate) nonce: NonceBytes,
-    /// The time now.
+    /// The current time.
     pub(crate) now: WallTime,
-    /// Makes the passwords of delegation tokens, if the cluster has any.
+    /// Derives delegation token HMACs, if delegation tokens are enabled.
     pub(crate) tokens: Option<&'a TokenKey>,
 }
 
-/// Who has proved to be who.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proved {
     pub(crate) principal: Principal,
-    /// Whether that was by a delegation token, with which no further tokens can be made.
+    /// Whether the client used a delegation token, which cannot be used to create further tokens.
     pub(crate) by_token: bool,
-    /// End of the token's life.
+    /// When the token expires.
     pub(crate) expires: Option<WallTime>,
 }
 
@@ -84,7 +84,7 @@ impl Proved {
     }
 }
 
-/// Why a client is refused.
+/// Why an authentication failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Refused {
     #[error("Authentication failed: {}", match .0 {
@@ -100,21 +100,21 @@ pub(crate) enum Refused {
         .0.name()
     )]
     Scram(ScramMechanism, ScramError),
-    /// With the cause, which only the broker's log has.
+    /// Holds the cause, which appears only in the broker's log.
     #[error(
         "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI"
     )]
     Kerberos(String),
     #[error("{told}")]
     OAuth {
-        /// The text that the client got before.
+        /// The error message that was already sent to the client.
         told: String,
         error: OAuthError,
     },
 }
 
 impl Refused {
-    /// The cause for the broker's log, which may say more than the client is told.
+    /// The cause for the broker's log, which may be more detailed than the client's error message.
     pub(crate) fn cause(&self) -> String {
         match self {
             Self::Plain(error) => error.to_string(),
@@ -125,30 +125,31 @@ impl Refused {
     }
 }
 
-/// State between two messages.
+/// The state of a SASL exchange between two messages.
 #[derive(Debug)]
 pub(crate) enum Exchange {
-    /// The client's first message comes next.
+    /// Waiting for the client's first message.
     First(Mechanism),
     /// The client must prove that it knows the password.
     Proof(ScramMechanism, ScramChallenge, Proved),
-    /// The client was told why its token is refused, and confirms that with an empty message.
+    /// The client was sent the reason why its token was rejected, and must acknowledge it with an empty message.
     OAuthRefused(OAuthError),
-    /// The client shows a ticket.
+    /// A GSSAPI exchange is in progress.
     Ticket(Conversation),
 }
 
-/// What follows from a message.
+/// The result of processing one message.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Send this, and wait for the next message.
+    /// Send these bytes and wait for the next message.
     Next(Exchange, Vec<u8>),
-    /// Send this; the client is known.
+    /// Send these bytes; the client is authenticated.
     Done(Proved, Vec<u8>),
 }
 
 impl Exchange {
-    /// Who the client claims to be, for the log of a failure. Tokens and tickets have no name before they are verified.
+    /// The user name that the client claims, for logging a failure. Tokens and tickets have no name until they are
+    /// verified.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
         match self {
             Self::First(Mechanism::Plain) => Some(PlainMessage::parse(message).ok()?.user.clone()),
@@ -160,7 +161,7 @@ impl Exchange {
         }
     }
 
-    /// Handles a message of the client.
+    /// Processes one client message.
     pub(crate) fn step(self, message: &[u8], known: &Known<'_>) -> Result<Step, Refused> {
         match self {
             Self::First(Mechanism::Plain) => {
@@ -197,7 +198,8 @@ impl Exchange {
 
 fn ticket(conversation: Conversation, message: &[u8], known: &Known<'_>) -> Result<Step, Refused> {
     let kerberos = known.kerberos;
-    let kerberos = kerberos.ok_or_else(|| Refused::Kerberos("this broker has no keys".into()))?;
+    let kerberos = kerberos
+        .ok_or_else(|| Refused::Kerberos("this broker has no Kerberos credentials".into()))?;
     Ok(match conversation.step(message, kerberos).map_err(Refused::Kerberos)? {
         Said::Next(next, answer) => Step::Next(Exchange::Ticket(next), answer),
         Said::User(name) => Step::Done(Proved::user(&name), Vec::new()),
@@ -217,7 +219,7 @@ fn scram(mechanism: ScramMechanism, message: &[u8], known: &Known<'_>) -> Result
     Ok(Step::Next(Exchange::Proof(mechanism, challenge, proved), answer))
 }
 
-/// The credential of a user in the metadata.
+/// Looks up a user's credential in the metadata.
 fn stored(mechanism: ScramMechanism, user: &str, image: &ClusterImage) -> Option<ScramCredential> {
     image.scram_credentials().get(&(mechanism.into(), user.to_owned()))?.for_authentication()
 }
@@ -235,7 +237,8 @@ fn oauth(message: &[u8], known: &Known<'_>) -> Result<Proved, OAuthError> {
     Ok(Proved { expires: Some(token.expires), ..Proved::user(&token.user) })
 }
 
-/// The credential of a delegation token, whose password is its HMAC in base64. The client becomes the token's owner.
+/// The SCRAM credential of a delegation token, whose password is its base64-encoded HMAC. The client authenticates as
+/// the token's owner.
 fn by_token(
     mechanism: ScramMechanism,
     id: &str,
@@ -248,7 +251,7 @@ fn by_token(
         return (None, Proved { by_token: true, ..Proved::user(id) });
     };
     let password = BASE64.encode(key.hmac(id).0);
-    // Both sides can make the salt: the password is random already.
+    // The salt can be predictable, because the password is already random.
     let iterations = MIN_SCRAM_ITERATIONS;
     let credential =
         ScramCredential::new(mechanism, password.as_bytes(), id.as_bytes(), iterations);

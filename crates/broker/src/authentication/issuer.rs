@@ -1,7 +1,8 @@
-//! An identity provider whose tokens a listener takes: its keys, fetched in the background, and the rules for its tokens.
+//! An identity provider whose tokens a listener accepts: its JWKS, fetched in the background, and the token validation
+//! rules.
 //!
-//! A login waits for a fetch only if its token is signed with a key that is not there yet, as after a change of keys. When
-//! such a token causes a fetch is decided by [`KeyRefresh`].
+//! Authentication waits for a fetch only if the token is signed with an unknown key, as after a key rotation.
+//! [`KeyRefresh`] decides when such a token triggers a fetch.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,28 +20,28 @@ use ottla_types::{MonoTime, Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// How long a login waits for a new key at most; clients wait longer for an answer.
+/// Maximum time that an authentication waits for a new key; shorter than the clients' request timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often a file with keys is read: a change must not take an hour.
+/// How often a JWKS file is reloaded, so that a change does not take an hour to apply.
 const FILE_REFRESH: Duration = Duration::from_secs(10);
 
-/// The provider of one listener.
+/// The identity provider of one listener.
 #[derive(Debug)]
 pub(crate) struct Issuer {
     listener: String,
     endpoint: Endpoint,
     rules: SignedTokens,
-    /// `None` until they were fetched once.
+    /// `None` until the first successful fetch.
     keys: ArcSwapOption<JsonWebKeys>,
     refresh: Mutex<KeyRefresh>,
-    /// Wakes the task that fetches, because a fetch may be due sooner.
+    /// Wakes the refresh task when a fetch may be due earlier.
     hurried: Notify,
-    /// How often keys were fetched.
+    /// The number of successful fetches.
     fetched: watch::Sender<u64>,
 }
 
 impl Issuer {
-    /// Reads settings; nothing is fetched yet.
+    /// Reads the settings, without fetching any keys yet.
     pub(crate) fn new(
         listener: &str,
         config: &IssuerConfig,
@@ -56,10 +57,11 @@ impl Issuer {
             (config.name.is_none(), "sasl.oauthbearer.expected.issuer"),
         ];
         for (_, key) in unchecked.iter().filter(|(is_missing, _)| *is_missing) {
-            tracing::warn!(%listener, "{key} is not set: a token that the identity provider made for another purpose may open this listener");
+            tracing::warn!(%listener, "{key} is not set: this listener may accept tokens that the identity provider issued for \
+                 another purpose");
         }
         if endpoint.is_exposed() {
-            tracing::warn!(%listener, from = %endpoint, "keys of the identity provider come without encryption: others in the network may put theirs in their place");
+            tracing::warn!(%listener, from = %endpoint, "the JWKS is fetched without TLS: an attacker on the network could substitute their own keys");
         }
         let interval =
             if endpoint.is_file() { config.refresh.min(FILE_REFRESH) } else { config.refresh };
@@ -82,16 +84,17 @@ impl Issuer {
         })
     }
 
-    /// Checks a token.
+    /// Validates a token.
     pub(crate) fn check(&self, token: &str, now: WallTime) -> Result<OAuthToken, OAuthError> {
         let keys = self.keys.load();
         let keys = keys.as_ref().ok_or_else(|| {
-            OAuthError::Token(format!("no keys could be fetched from {} yet", self.endpoint))
+            OAuthError::Token(format!("the JWKS has not been fetched from {} yet", self.endpoint))
         })?;
         self.rules.check(token, keys, now)
     }
 
-    /// Waits for other keys, if this token is signed with an unknown one and a fetch is due soon.
+    /// Returns a future that waits for the next JWKS fetch, if the token is signed with an unknown key and a fetch is
+    /// due soon.
     pub(crate) fn new_keys(
         &self,
         token: &str,
@@ -105,12 +108,12 @@ impl Issuer {
         let due = self.refresh.lock().hurry(now.mono);
         self.hurried.notify_one();
         (due.since(now.mono) < PATIENCE).then_some(async move {
-            // If nothing is fetched in time, the token is refused.
+            // If nothing is fetched in time, the token is rejected.
             let _ = tokio::time::timeout(PATIENCE, fetched.changed()).await;
         })
     }
 
-    /// Fetches the keys whenever that is due.
+    /// Refreshes the JWKS whenever a fetch is due.
     pub(crate) async fn keep_keys(self: Arc<Self>, clock: Clock) {
         loop {
             let wait = clock.until(self.refresh.lock().due());
@@ -138,7 +141,7 @@ impl Issuer {
             Ok(keys) => {
                 let differ = before.as_deref() != Some(&keys);
                 if differ {
-                    tracing::info!(%listener, %from, keys = keys.len(), "keys of the identity provider are in use");
+                    tracing::info!(%listener, %from, keys = keys.len(), "loaded the JWKS");
                     self.keys.store(Some(Arc::new(keys)));
                 }
                 self.refresh.lock().fetched(differ, clock.now());
@@ -146,15 +149,15 @@ impl Issuer {
             }
             Err(error) => {
                 let failures = self.refresh.lock().failed(clock.now());
-                // Not a line for each attempt of a long outage.
+                // Avoid logging every attempt during a long outage.
                 if !failures.is_power_of_two() {
                     return;
                 }
                 let effect = match before {
-                    Some(_) => "those fetched before stay in use",
-                    None => "no client can log in with a token until they are there",
+                    Some(_) => "keeping the previous keys",
+                    None => "no client can authenticate with a token until a fetch succeeds",
                 };
-                tracing::warn!(%listener, %from, %error, failures, "keys of the identity provider cannot be fetched; {effect}");
+                tracing::warn!(%listener, %from, %error, failures, "failed to fetch the JWKS; {effect}");
             }
         }
     }

@@ -1,14 +1,14 @@
-//! Kafka's metrics of authentications, for each listener.
+//! Kafka's per-listener authentication metrics.
 
 use ottla_config::Listener;
 use ottla_metrics::{Definition, Registry, label, table};
 
-/// How an authentication has ended.
+/// The outcome of an authentication.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Outcome {
-    /// As in Kafka, every connection to a listener without SASL counts too.
+    /// As in Kafka, this includes every connection to a non-SASL listener.
     Succeeded,
-    /// By SASL, in the TLS handshake, or because no rule maps the certificate to a principal.
+    /// SASL or the TLS handshake failed, or no rule maps the certificate to a principal.
     Failed,
     Reauthenticated,
     ReauthenticationFailed,
@@ -28,7 +28,7 @@ impl Outcome {
         self.add(registry, listener, 1);
     }
 
-    /// Creates all series at 0, so that a rate shows the first event.
+    /// Initializes all series to 0, so that rates include the first event.
     pub(crate) fn register(registry: &Registry, listeners: &[Listener]) {
         for outcome in
             [Self::Succeeded, Self::Failed, Self::Reauthenticated, Self::ReauthenticationFailed]

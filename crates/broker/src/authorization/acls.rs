@@ -1,7 +1,7 @@
-//! The ACLs that requests are decided by.
+//! The ACLs used to authorize requests.
 //!
-//! A node that starts has the ACLs of its disk, which may be outdated or missing. They are collected out of reach of any
-//! decision until the node has caught up with the metadata; meanwhile only super users are allowed, as in Kafka.
+//! A starting node has only the ACLs on its disk, which may be stale or missing. They are collected but not used until
+//! the node has caught up with the metadata; as in Kafka, only super users are allowed until then.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use ottla_types::Uuid;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// What a decision can be based on.
+/// The ACL state that decisions are based on.
 #[derive(Debug)]
 pub(super) enum Acls {
     /// The node has not caught up, so only these super users are allowed.
     Loading(Vec<Principal>),
-    /// It has all changes that were committed before the node started.
+    /// The node has applied all changes committed before it started.
     Loaded(Authorizer),
 }
 
 #[derive(Debug)]
 pub(super) struct AclStore {
-    /// Follows the metadata from the start.
+    /// Tracks the metadata from startup on, even while loading.
     collected: Mutex<Authorizer>,
     current: ArcSwap<Acls>,
     loaded: watch::Sender<bool>,
@@ -53,7 +53,7 @@ impl AclStore {
         }
     }
 
-    /// Lets the collected ACLs decide from now on.
+    /// Starts using the collected ACLs for decisions.
     pub(super) fn complete_loading(&self) {
         let collected = self.collected.lock();
         self.current.store(Arc::new(Acls::Loaded(collected.clone())));
@@ -65,7 +65,7 @@ impl AclStore {
     }
 
     pub(super) async fn loaded(&self) {
-        // This cannot fail: the store has the sender.
+        // This cannot fail: the store owns the sender.
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
     }
 }

@@ -1,7 +1,7 @@
 //! The audit log, `kafka.authorizer.logger`.
 //!
-//! It has every change. Denials are rate-limited, so that a client without permissions cannot fill the disk. As in Kafka,
-//! level DEBUG adds the allowed requests, and TRACE the decisions that only filter a response.
+//! It records every change. Denials are rate-limited, so that an unauthorized client cannot fill the disk. As in Kafka,
+//! level DEBUG adds allowed requests, and TRACE adds the decisions that only filter a response.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use crate::authentication::Identity;
 /// Name of the logger.
 pub const AUDIT_LOGGER: &str = "kafka.authorizer.logger";
 
-/// Denials that are logged per second; further ones are counted.
+/// Maximum number of denials logged per second; the rest are only counted.
 const DENIALS_PER_SECOND: u64 = 100;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct AuditLog {
     denials: AtomicU64,
 }
 
-/// One decision, in the words of Kafka's audit log.
+/// One decision, formatted as in Kafka's audit log.
 pub(super) struct Entry<'a> {
     pub(super) rights: &'a Rights,
     pub(super) action: Action<'a>,
@@ -47,12 +47,12 @@ impl AuditLog {
 
     fn admits_denial(&self, now: MonoTime) -> bool {
         let second = now.as_millis() / 1000;
-        // A request that has waited brings an earlier time.
+        // A request that has waited carries an earlier timestamp.
         if self.second.fetch_max(second, Ordering::Relaxed) < second {
             let before = self.denials.swap(0, Ordering::Relaxed);
             if DENIALS_PER_SECOND < before {
                 let left_out = before - DENIALS_PER_SECOND;
-                tracing::info!(target: AUDIT_LOGGER, left_out, "further requests were denied");
+                tracing::info!(target: AUDIT_LOGGER, left_out, "additional denied requests were not logged");
             }
         }
         self.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_PER_SECOND
@@ -74,7 +74,7 @@ impl fmt::Display for Entry<'_> {
 }
 
 impl Rights {
-    /// Logs what the client has changed, if there is an authorizer. `change` must have no secret values.
+    /// Logs a change made by the client, if an authorizer is configured. `change` must not contain secrets.
     pub(crate) fn log_change(&self, change: fmt::Arguments<'_>) {
         if self.are_limited() {
             let (Identity { principal, host, .. }, api) = (&*self.identity, self.api);

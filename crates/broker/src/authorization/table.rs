@@ -1,7 +1,7 @@
-//! Which rights each API needs, and what a client sees of what it has no right to: the rules of Kafka 4.3.
+//! The permissions that each API requires, and how a denial appears in the response. The rules match Kafka 4.3.
 //!
-//! Handlers ask by [`RequestContext::check_topic`](crate::request::RequestContext::check_topic) and its neighbours, which
-//! look up the row here.
+//! Handlers call [`RequestContext::check_topic`](crate::request::RequestContext::check_topic) and related methods,
+//! which look up the API's row here.
 
 use Operation::{
     Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
@@ -14,27 +14,27 @@ use ottla_types::ErrorCode;
 
 use Refused::{Answer, Item, Nothing, Otherwise};
 
-/// What becomes of a request, or of a part of it, without the right.
+/// What happens to a request, or part of it, when a permission is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// The whole answer is the error.
+    /// The whole request fails.
     Answer,
-    /// The topic, group or other item has the error, and the rest is answered.
+    /// Only the topic, group or other item fails; the rest is processed.
     Item,
-    /// The item is left out, or nothing is told of it. This is not logged.
+    /// The item or its details are omitted from the response. This is not logged.
     Nothing,
-    /// The next right of the list will do instead.
+    /// The next permission in the list is accepted instead.
     Otherwise,
 }
 
-/// One right that an API needs.
+/// One permission that an API requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Need {
-    /// What the client wants to do.
+    /// The required operation.
     pub(crate) operation: Operation,
-    /// With what type of resource.
+    /// The resource type.
     pub(crate) kind: ResourceType,
-    /// What a refusal looks like.
+    /// How a denial is reported.
     pub(crate) refused: Refused,
 }
 
@@ -42,14 +42,14 @@ const fn need(operation: Operation, kind: ResourceType, refused: Refused) -> Nee
     Need { operation, kind, refused }
 }
 
-/// A row: the rights in the order in which they are checked.
+/// A table row: the required permissions, in the order they are checked.
 macro_rules! needs {
     ($($operation:ident $kind:ident $refused:ident),*) => {
         const { &[$(need($operation, $kind, $refused)),*] }
     };
 }
 
-/// The error code for a resource that the client has no right to.
+/// The authorization error code for a resource type.
 pub(crate) const fn error_code(kind: ResourceType) -> ErrorCode {
     match kind {
         Topic => ErrorCode::TopicAuthorizationFailed,
@@ -60,9 +60,9 @@ pub(crate) const fn error_code(kind: ResourceType) -> ErrorCode {
     }
 }
 
-/// The rights that an API needs; `None` if the API has no row, and then everything is refused.
+/// The permissions that an API requires; `None` if it has no row, in which case everything is denied.
 ///
-/// The rows are in three functions, so the compiler does not ask for a new one; the test below does.
+/// The rows are split across three functions, so the compiler cannot detect a missing one; the test below does.
 pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Need]> {
     match data(api) {
         Some(needs) => Some(needs),
@@ -73,15 +73,16 @@ pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Need]> {
     }
 }
 
-/// Records and what describes them.
+/// Records and their metadata.
 const fn data(api: ApiKey) -> Option<&'static [Need]> {
     Some(match api {
-        // The transactional id counts only for transactional records.
+        // The transactional id is checked only for transactional records.
         ApiKey::Produce => needs![Write TransactionalId Answer, Write Topic Item],
-        // The first is for followers, which get the error of a topic for each; the other is for consumers.
+        // The first is for followers, which get a topic error for each topic; the second is for consumers.
         ApiKey::Fetch => needs![ClusterAction Cluster Item, Read Topic Item],
         ApiKey::ListOffsets => needs![Describe Topic Item],
-        // A request for all topics leaves out the others. A topic that is created needs what CreateTopics needs.
+        // A request for all topics omits unauthorized ones. Auto-creation requires the same permissions as
+        // CreateTopics.
         ApiKey::Metadata => needs![Describe Topic Item, Describe Cluster Nothing],
         ApiKey::DescribeTopicPartitions => needs![Describe Topic Item],
         ApiKey::OffsetForLeaderEpoch => {
@@ -104,7 +105,7 @@ const fn coordination(api: ApiKey) -> Option<&'static [Need]> {
             needs![Read Group Answer]
         }
         ApiKey::OffsetCommit => needs![Read Group Answer, Read Topic Item],
-        // A request for all topics leaves out the others.
+        // A request for all topics omits unauthorized ones.
         ApiKey::OffsetFetch => needs![Describe Group Item, Describe Topic Item],
         ApiKey::OffsetDelete => needs![Delete Group Answer, Read Topic Item],
         ApiKey::DescribeGroups => needs![Describe Group Item],
@@ -113,14 +114,14 @@ const fn coordination(api: ApiKey) -> Option<&'static [Need]> {
         ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::StreamsGroupHeartbeat => needs![Read Group Answer, Describe Topic Answer],
-        // A group with a topic that the client may not see is refused as a whole.
+        // The whole group is denied if the client may not describe one of its topics.
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe
         | ApiKey::StreamsGroupDescribe
         | ApiKey::DescribeShareGroupOffsets => needs![Describe Group Item, Describe Topic Item],
         ApiKey::AlterShareGroupOffsets => needs![Read Group Answer, Read Topic Item],
         ApiKey::DeleteShareGroupOffsets => needs![Delete Group Answer, Read Topic Item],
-        // Without a transactional id, one of the last two is enough, and the topic may be any.
+        // Without a transactional id, either of the last two is sufficient, and Write on any topic qualifies.
         ApiKey::InitProducerId => {
             needs![Write TransactionalId Answer, IdempotentWrite Cluster Otherwise, Write Topic Answer]
         }
@@ -145,7 +146,7 @@ const fn coordination(api: ApiKey) -> Option<&'static [Need]> {
 /// The cluster, its nodes and their configs.
 const fn administration(api: ApiKey) -> Option<&'static [Need]> {
     Some(match api {
-        // What a client must be able to do before it is known, and its own metrics.
+        // APIs needed before authentication, and client telemetry.
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
@@ -164,7 +165,7 @@ const fn administration(api: ApiKey) -> Option<&'static [Need]> {
             needs![DescribeConfigs Cluster Answer]
         }
         ApiKey::AlterClientQuotas => needs![AlterConfigs Cluster Answer],
-        // A broker tells everyone of the nodes, but not of the rights; a controller wants the right to alter.
+        // A broker lists the nodes for anyone, but not the authorized operations; a controller requires Alter.
         ApiKey::DescribeCluster => needs![Describe Cluster Nothing],
         ApiKey::DescribeAcls
         | ApiKey::DescribeLogDirs
@@ -181,13 +182,13 @@ const fn administration(api: ApiKey) -> Option<&'static [Need]> {
         | ApiKey::UnregisterBroker
         | ApiKey::AddRaftVoter
         | ApiKey::RemoveRaftVoter => needs![Alter Cluster Answer],
-        // The owner of a token and those who may renew it need no right.
+        // A token's owner and renewers need no ACL.
         ApiKey::CreateDelegationToken => needs![CreateTokens User Answer],
         ApiKey::DescribeDelegationToken => {
             needs![DescribeTokens User Otherwise, Describe DelegationToken Nothing]
         }
         ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => needs![],
-        // Kafka 4.3 has no handlers for these. A handler that asks for a right outside its row gets a refusal.
+        // Kafka 4.3 has no handlers for these. Checking a permission outside an API's row always denies.
         ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => needs![],
         ApiKey::Vote
         | ApiKey::BeginQuorumEpoch
@@ -218,7 +219,11 @@ mod tests {
     fn every_api_has_one_row() {
         for api in ApiKey::all() {
             let rows = [data(api), coordination(api), administration(api)];
-            assert_eq!(rows.into_iter().flatten().count(), 1, "{api}: write down what it needs");
+            assert_eq!(
+                rows.into_iter().flatten().count(),
+                1,
+                "{api} must have exactly one row in the permission table"
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! Requests of clients with few rights, for tests of handlers.
+//! Request contexts for clients with limited permissions, for handler tests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use super::{AclStore, AuditLog, Rights, Rules};
 use crate::authentication::Identity;
 use crate::request::{ListenerKind, RequestContext};
 
-/// Operation, type and name of what a client may do.
+/// The operation, resource type and resource name of each ACL granted to a client.
 pub(crate) type May<'a> = &'a [(Operation, ResourceType, &'a str)];
 
-/// A request of a client that may do just this; of a cluster without an authorizer if it is `None`.
+/// A request context for a client with exactly these ACLs. `None` means that there is no authorizer.
 pub(crate) fn request_of(api: ApiKey, version: i16, may: Option<May<'_>>) -> RequestContext {
     let principal = Principal::user("ada");
     let rules = may.map(|may| {

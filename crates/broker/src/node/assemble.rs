@@ -1,4 +1,4 @@
-//! Makes the parts of a node, each from those that it uses.
+//! Builds a node's components in dependency order.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -35,14 +35,14 @@ use crate::quotas::Quotas;
 use crate::storage::StorageError;
 use crate::topic_creation::TopicCreation;
 
-// Buffers of 32 KiB each. An answer holds its buffer until it is sent; when all are in use, answers are sent from the
-// files.
+// Each buffer is 32 KiB. A response holds its buffer until it is sent; when all are in use, records are sent directly
+// from the segment files.
 const READ_BUFFERS: usize = 64;
 
 /// Kafka's `min.incremental.fetch.session.eviction.ms`, which is not configurable there.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 
-/// What a node is made from.
+/// The inputs for assembling a node.
 pub(super) struct Pieces<'a> {
     pub(super) node: Arc<NodeContext>,
     pub(super) listeners: &'a [BoundListener],
@@ -56,7 +56,7 @@ pub(super) struct Pieces<'a> {
     pub(super) certificates: Certificates,
 }
 
-/// Makes all parts, and starts the quorum.
+/// Builds all components and starts the quorum.
 pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread), StartError> {
     let Pieces {
         node,
@@ -121,7 +121,7 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
     Ok((Arc::new(parts), thread))
 }
 
-/// Starts the tasks that report this node's state to the controller: the broker's lifecycle, and the others.
+/// Starts the broker lifecycle and the other tasks that report this node's state to the controller.
 pub(super) fn start_reports(
     parts: &Parts,
     bound: &[BoundListener],

@@ -1,4 +1,4 @@
-//! Finds out when a node's metadata has everything that was committed before the node started.
+//! Detects when a node's metadata includes everything that was committed before the node started.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tokio::task::JoinHandle;
 
 use crate::parts::Parts;
 
-/// The quorum's status changes without a notification.
+/// The quorum status is polled, because it changes without a notification.
 const STATUS_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts the task that completes the loading of the ACLs at that moment.
+/// Starts the task that marks the ACLs as loaded once the node has caught up.
 pub(super) fn complete_acl_loading(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
     let parts = parts.authorization.is_on().then(|| parts.clone())?;
     Some(tokio::spawn(async move {
@@ -22,13 +22,13 @@ pub(super) fn complete_acl_loading(parts: &Arc<Parts>) -> Option<JoinHandle<()>>
     }))
 }
 
-/// A record that this process has caused comes after all that were committed before its start.
+/// Whether the node has applied a record caused by this process, which follows all records committed before it started.
 pub(super) fn has_caught_up(parts: &Parts) -> bool {
     let (node, status) = (&parts.node, parts.quorum.status());
     let (image, process) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
-    // Before controllers registered, the leader's epoch is the best evidence that a follower has.
+    // On metadata versions without controller registration, the leader epoch is a follower's best evidence.
     let goes_by_epoch = status.active || !node.is_broker() && !version.controller_registration();
     image.is_registered(node.id(), process)
         || controller.is_some_and(|own| own.incarnation == process)

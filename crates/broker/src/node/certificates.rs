@@ -1,4 +1,4 @@
-//! The certificates of listeners: read at the start, read again when they are renewed, and watched for their end.
+//! Listener certificates: loaded at startup, reloaded when they are renewed, and monitored for expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use super::catch_up::has_caught_up;
 use super::reconfigure::{apply_security, with_cause};
 use crate::parts::Parts;
 
-/// How often the files of certificates are looked at.
+/// How often certificate files are checked for changes.
 const RENEWAL: Duration = Duration::from_secs(60);
 
-/// How often the end of a certificate is told.
+/// How often an expiry warning is repeated.
 const REMINDER: Duration = Duration::from_secs(86_400);
 
-/// The certificates of each listener that encrypts, by its name.
+/// The certificates of each TLS listener, by listener name.
 pub(crate) type Certificates = BTreeMap<String, Arc<ServerTls>>;
 
-/// Among them the HTTP listener has the name of its key, which no other listener can have.
+/// The key of the HTTP listener in `Certificates`. It is a config name, so it cannot collide with a listener name.
 pub(super) const HTTP: &str = "ottla.http.listener";
 
-/// The settings of each listener that uses TLS. `config` is made from `texts`.
+/// The settings of each TLS listener. `texts` are the raw values that `config` was parsed from.
 pub(super) fn settings<'a>(
     config: &'a BrokerConfig,
     texts: &'a Texts,
@@ -64,13 +64,14 @@ fn warn_of_ignored_suites(listener: &str, settings: &TlsSettings) {
         tracing::warn!(
             listener,
             suite,
-            "ssl.cipher.suites names an unknown or outdated suite; clients that have only this one cannot connect"
+            "ssl.cipher.suites contains an unknown or obsolete cipher suite; clients that support only this \
+             suite cannot connect"
         );
     }
 }
 
-/// Applies changed settings, and loads the certificates of added listeners. Returns the listeners for which that has failed;
-/// they keep what they had.
+/// Applies changed settings and loads the certificates of added listeners. Returns the listeners that failed; they keep
+/// their previous certificates.
 pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTreeSet<String> {
     let (old, now) = (parts.certificates.load_full(), parts.node.clock.wall());
     let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
@@ -80,11 +81,12 @@ pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTre
             Some(tls) if tls.has_settings(&settings) => tls.reload(now),
             Some(tls) => {
                 warn_of_ignored_suites(listener, &settings);
-                // Stored settings were validated against the stores of their time, which need not be the static ones.
+                // Dynamic settings were validated against the stores in use at the time, which may differ from the
+                // static ones.
                 if !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener) {
                     return tls.reset(settings).map(|()| true);
                 }
-                // A change that was sent to a controller has not been validated.
+                // A change sent directly to a controller has not been validated.
                 if listener == config.listeners.inter_broker {
                     settings.check_own_certificate(now)?;
                 }
@@ -109,15 +111,15 @@ pub(super) fn of_http(certificates: &Certificates) -> Option<Arc<ServerTls>> {
 
 fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
     match renewed {
-        Ok(true) => tracing::info!(%listener, "new certificates are in use"),
+        Ok(true) => tracing::info!(%listener, "reloaded TLS certificates"),
         Ok(false) => {}
         Err(error) => {
-            tracing::error!(%listener, error = %with_cause(&error), "the old certificates stay in use")
+            tracing::error!(%listener, error = %with_cause(&error), "failed to reload TLS certificates; keeping the previous ones")
         }
     }
 }
 
-/// Shows when each listener's certificate expires. The value of a removed listener is NaN.
+/// Exports each listener's certificate expiry time as a metric. A removed listener reports NaN.
 fn show(certificates: &Certificates, registry: &Registry) {
     for (listener, tls) in certificates {
         let (tls, labels) =
@@ -135,7 +137,7 @@ fn seconds(time: WallTime) -> f64 {
     (time.as_millis() / 1000) as f64
 }
 
-/// Looks regularly for changed files of certificates, which new connections use, and for certificates that end.
+/// Periodically reloads changed certificate files for new connections, and warns about expiring certificates.
 pub(super) fn watch(parts: &Arc<Parts>) -> JoinHandle<()> {
     show(&parts.certificates.load(), &parts.node.metrics);
     let parts = parts.clone();
@@ -148,7 +150,7 @@ pub(super) fn watch(parts: &Arc<Parts>) -> JoinHandle<()> {
                 && parts.certificates.load().is_empty();
             let parts = parts.clone();
             if !is_unused && tokio::task::spawn_blocking(move || look(&parts)).await.is_err() {
-                tracing::error!("certificates could not be looked at");
+                tracing::error!("failed to check certificates for changes");
             }
         }
     })
@@ -181,7 +183,8 @@ fn remind(parts: &Parts, reminders: &mut Reminders) {
             let issuer = crl.issuer();
             if reminders.is_due(&format!("{listener} {issuer} {}", next_update < now), now) {
                 let state = if next_update < now { "has expired" } else { "expires within a day" };
-                tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates of this CA are rejected");
+                tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates from this \
+                     CA will be rejected");
             }
         }
         let Some(own) = tls.certificate() else { continue };
@@ -190,27 +193,27 @@ fn remind(parts: &Parts, reminders: &mut Reminders) {
             None => {}
             Some(days) if days < 0 => tracing::error!(
                 %listener, %name,
-                "the certificate has expired, and clients refuse it: put a new one in the place of the old file"
+                "the certificate has expired and clients will reject it: replace the certificate file"
             ),
             Some(days) => tracing::warn!(
                 %listener, %name, days,
-                "the certificate expires soon: put a new one in the place of the old file, which is read within a minute"
+                "the certificate expires soon: replace the certificate file; it is reloaded within a minute"
             ),
         }
     }
 }
 
-/// When each reminder of an expiry was last logged.
+/// When each expiry warning was last logged.
 #[derive(Default)]
 struct Reminders(BTreeMap<String, WallTime>);
 
 impl Reminders {
-    /// The days that are left, if it is time to tell them.
+    /// Returns the remaining days if a warning is due.
     fn due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
         (days < RENEWAL_DAYS && self.is_due(listener, now)).then_some(days)
     }
 
-    /// Whether it is time for the reminder with this key, which then counts as logged.
+    /// Whether the warning with this key is due. If so, it is marked as logged.
     fn is_due(&mut self, key: &str, now: WallTime) -> bool {
         let is_due = self.0.get(key).is_none_or(|logged| logged.plus(REMINDER) <= now);
         if is_due {

@@ -1,4 +1,4 @@
-//! Opens and closes listeners while a broker runs, as its dynamic config `listeners` says (KIP-226).
+//! Opens and closes listeners at runtime to match the dynamic `listeners` config (KIP-226).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::listeners::{bind_one, limit_connections, with_real_ports};
 use super::reconfigure::{apply_security, with_cause};
 use crate::parts::Parts;
 
-/// How often a listener that could not be opened is tried again.
+/// How often to retry a listener that failed to open.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Checks that the listeners which a change adds can be bound now.
+/// Checks that the listeners added by a change can be bound now.
 pub(super) fn check_addresses(parts: &Parts, changed: &BrokerConfig) -> Result<(), String> {
     let current = parts.node.config.load();
     let is_added = |it: &&Listener| !current.listeners.all.contains(it);
-    // A port of a listener that the same change removes is still in use here.
+    // Skip ports of listeners that the same change removes, because they are still in use.
     let is_taken_over = |it: &Listener| {
         let mut removed =
             current.listeners.all.iter().filter(|old| !changed.listeners.all.contains(old));
@@ -36,7 +36,7 @@ pub(super) fn check_addresses(parts: &Parts, changed: &BrokerConfig) -> Result<(
 /// Listeners, each with the certificates that its acceptor holds.
 pub(super) type OpenListeners = Vec<(Listener, Option<Arc<ServerTls>>)>;
 
-/// The listeners that a node is started with.
+/// The listeners that a node starts with.
 pub(super) struct StaticListeners {
     pub(super) advertised: Vec<Listener>,
     pub(super) open: OpenListeners,
@@ -63,14 +63,15 @@ fn configured(parts: &Parts) -> OpenListeners {
         .collect()
 }
 
-/// A listener that was removed and added again has other certificates, and only those get later changes.
+/// Also compares certificates: a listener that was removed and re-added has a new instance, and only that one receives
+/// later changes.
 fn contains(all: &OpenListeners, (listener, tls): &(Listener, Option<Arc<ServerTls>>)) -> bool {
     all.iter().any(|(it, own)| {
         it == listener && own.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)
     })
 }
 
-/// Starts the task that keeps the open listeners, which are `open` now, equal to the configured ones.
+/// Starts the task that keeps the open listeners, initially `open`, in sync with the configuration.
 pub(super) fn follow(
     parts: &Arc<Parts>,
     server: ListenersHandle,
@@ -101,7 +102,8 @@ struct Follower {
 impl Follower {
     /// Returns whether all configured listeners are open.
     async fn reconcile(&mut self) -> bool {
-        // Between the change of the config and that of the certificates they do not fit; a notification follows.
+        // The config and the certificates are updated separately and may briefly disagree; another notification
+        // follows.
         let (wanted, before) = (configured(&self.parts), self.open.clone());
         let config = self.parts.node.config.load_full();
         self.open.retain(|it| contains(&wanted, it));
@@ -119,7 +121,7 @@ impl Follower {
                 Err(error) => tracing::error!(
                     listener = listener.name,
                     error,
-                    "cannot open the listener; retrying"
+                    "failed to open the listener; retrying"
                 ),
             }
         }
@@ -141,15 +143,15 @@ impl Follower {
     ) -> Result<(), String> {
         let name = &listener.name;
         if listener.protocol.has_tls() != tls.is_some() {
-            return Err("its security settings are not applied".to_owned());
+            return Err("its security settings have not been applied".to_owned());
         }
         let bound = bind_one(config, listener, tls).map_err(|error| with_cause(&error))?;
         tracing::info!("listening on {} ({name})", bound.address());
         if config.listeners.advertised.iter().all(|it| it.name != *name) {
             tracing::warn!(
                 listener = name,
-                "advertised.listeners does not have the listener, so Metadata responses on it name no broker; as in \
-                 Kafka, changing that key needs a restart"
+                "the listener is missing from advertised.listeners, so its Metadata responses list no brokers; \
+                 as in Kafka, changing that config requires a restart"
             );
         }
         self.server.add(bound);

@@ -1,4 +1,4 @@
-//! The log directories of a node at its start: formatted if they are new, and identified.
+//! Prepares a node's log directories at startup: formats new ones and reads their ids.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use ottla_types::{Blame, DirectoryId};
 use super::StartError;
 use crate::storage::{self, FirstVoters, FormatOptions, StorageError};
 
-/// The cluster id of the directories, and the directory id of the one with the metadata.
+/// Returns the directories' cluster id and the id of the metadata log directory.
 pub(super) fn own_directories(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
@@ -23,14 +23,14 @@ pub(super) fn own_directories(
         tracing::warn!(
             cluster_id,
             given,
-            "the given cluster id is ignored, because the log directories have one already"
+            "ignoring the given cluster id, because the log directories already have one"
         );
     }
     let directory = storage::identify(config, directories)?;
     Ok((cluster_id, directory))
 }
 
-/// Formats empty directories, if this node may.
+/// Formats empty directories, if this node is allowed to.
 pub(super) fn format_if_new(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
@@ -39,8 +39,8 @@ pub(super) fn format_if_new(
     clock: Clock,
 ) -> Result<(), StartError> {
     let metadata = Path::new(&config.dirs.metadata_log_dir);
-    // Further empty directories are formatted only if the one with the metadata already is. Without it the node would
-    // start with empty metadata.
+    // Additional empty directories are formatted only if the metadata log directory is already formatted. Otherwise the
+    // node would start with empty metadata.
     let may_follow = ordered.as_ref().is_some_and(|ordered| ordered.ignore_formatted)
         && directories.iter().any(|dir| dir.path() == metadata && dir.meta().is_some());
     let mut own = None;
@@ -70,7 +70,7 @@ pub(super) fn format_if_new(
     Ok(())
 }
 
-/// How a node formats its directories on its own, if it may.
+/// The options for formatting automatically, or `None` if the node must not.
 fn suggested(config: &BrokerConfig, is_told: bool) -> Result<Option<FormatOptions>, StartError> {
     let dynamic = config.quorum.voters.is_empty();
     let voters = match storage::may_format_itself(config) {
@@ -85,7 +85,7 @@ fn suggested(config: &BrokerConfig, is_told: bool) -> Result<Option<FormatOption
     Ok(Some(FormatOptions::new("", voters, bootstrap)))
 }
 
-/// Removes the clean shutdown marks, so that a crash from here on is noticed at the next start.
+/// Removes the clean-shutdown markers, so that a later crash is detected at the next startup.
 pub(super) fn take_marks(
     directories: Vec<LogDirectory<FsStorage>>,
 ) -> Result<Vec<OpenedDirectory>, StorageError> {
@@ -98,8 +98,8 @@ pub(super) fn take_marks(
         .collect()
 }
 
-/// Puts the marks back if the files are whole but for another release. That one would otherwise take the last stop for a
-/// crash, and lose its place among the eligible leaders.
+/// Restores the clean-shutdown markers if the files are intact but need a different release. That release would
+/// otherwise assume a crash, and the broker would lose its status as an eligible leader replica.
 pub(super) fn return_marks(directories: &[OpenedDirectory], error: &StartError) {
     let is_foreign = matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
     if !is_foreign && !matches!(error, StartError::Level(_)) {
@@ -107,13 +107,13 @@ pub(super) fn return_marks(directories: &[OpenedDirectory], error: &StartError) 
     }
     for directory in directories {
         if let Some(Err(error)) = directory.mark.map(|mark| directory.log.write_clean_mark(mark)) {
-            tracing::warn!(%error, "the next start will recover the logs");
+            tracing::warn!(%error, "failed to restore the clean-shutdown marker; the next startup will run log recovery");
         }
     }
 }
 
-/// Sorts the directories by the configuration. What is left is a directory that holds only the metadata; it must stay
-/// open, because that keeps its lock.
+/// Sorts the directories into `log.dirs` order. Also returns the dedicated metadata log directory, if any, which must
+/// stay open to hold its lock.
 pub(super) fn in_configured_order(
     config: &BrokerConfig,
     mut directories: Vec<OpenedDirectory>,

@@ -1,4 +1,4 @@
-//! The listeners of a node: ports, advertised addresses, limits.
+//! A node's listeners: ports, advertised addresses and connection limits.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::dispatch::Dispatcher;
 use crate::parts::Parts;
 use crate::quotas::Quotas;
 
-/// Connections that may wait to be accepted if `socket.listen.backlog.size` is not set. When a node restarts all its
-/// clients connect at once, and one that finds the backlog full retries after a second.
+/// The listen backlog if `socket.listen.backlog.size` is not set. After a restart all clients connect at once, and a
+/// client that finds the backlog full retries only after a second.
 const BACKLOG: u32 = 1024;
-/// Memory for requests of all connections if `queued.max.request.bytes` sets no limit, or a quarter of the available
-/// memory if that is less.
+/// Request memory for all connections if `queued.max.request.bytes` sets no limit; capped at a quarter of the available
+/// memory.
 const REQUEST_MEMORY: u64 = 512 << 20;
 const REQUEST_MEMORY_PART: u64 = 4;
 
-/// Opens every listener.
+/// Binds every listener.
 pub(super) fn bind(
     config: &BrokerConfig,
     certificates: &Certificates,
@@ -46,8 +46,8 @@ pub(super) fn bind_one(
     options.backlog = config.network.listen_backlog.unwrap_or(BACKLOG);
     options.receive_buffer = config.network.receive_buffer_bytes.map(size);
     options.send_buffer = config.network.send_buffer_bytes.map(size);
-    // Connections to the controller listener have a limit of their own. If clients have a listener of their
-    // own, other brokers can still connect after the clients have used up the limit.
+    // The controller listener has a separate connection limit. If clients use a separate listener, other brokers can
+    // still connect after clients have exhausted the limit.
     let listeners = &config.listeners;
     options.group = u8::from(listeners.is_controller(&listener.name));
     options.protected = 1 < listeners.broker().count() && listeners.inter_broker == listener.name;
@@ -58,12 +58,12 @@ pub(super) fn bind_one(
     BoundListener::bind(options)
 }
 
-/// Names of listeners, and the addresses that they are bound to.
+/// The listeners' names and bound addresses.
 pub(super) fn addresses(bound: &[BoundListener]) -> Vec<(Arc<str>, SocketAddr)> {
     bound.iter().map(|bound| (bound.name().into(), bound.address())).collect()
 }
 
-/// Addresses to advertise; port 0 is replaced by the port that the system chose.
+/// The addresses to advertise, with port 0 replaced by the port that the OS assigned.
 pub(super) fn with_real_ports(
     listeners: &[Listener],
     bound: &[(Arc<str>, SocketAddr)],
@@ -87,7 +87,7 @@ pub(super) fn own_controller(config: &BrokerConfig, bound: &[BoundListener]) -> 
     let name = config.listeners.controller_names.first()?;
     let listener = bound.iter().find(|bound| bound.name() == name)?;
     let address = listener.address();
-    // A certificate is for a name rather than for an address.
+    // Certificates are usually issued for a host name, not an IP address.
     let named = config.listeners.advertised_controller.iter().find(|it| it.name == *name);
     let named = named.filter(|_| config.security.listeners.contains_key(name));
     if let Some(host) = named.and_then(|listener| listener.host.clone()) {
@@ -100,7 +100,7 @@ pub(super) fn own_controller(config: &BrokerConfig, bound: &[BoundListener]) -> 
     Some(HostPort::new(host, address.port()))
 }
 
-/// The connection limits for crate `net`.
+/// The connection limits for the `net` crate.
 pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> ConnectionLimits {
     let network = &config.network;
     let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
@@ -119,11 +119,11 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
                 limits.per_ip_overrides.extend(found);
             }
             Err(error) => {
-                tracing::warn!(host, %error, "max.connections.per.ip.overrides: no such host");
+                tracing::warn!(host, %error, "failed to resolve a host in max.connections.per.ip.overrides");
             }
         }
     }
-    // Listener names in config keys may be written in any case.
+    // Listener names in config keys are case-insensitive.
     let named = |name: &str| {
         let mut all = config.listeners.all.iter().map(|listener| listener.name.as_str());
         all.find(|listener| listener.eq_ignore_ascii_case(name)).unwrap_or(name).to_owned()
@@ -142,7 +142,7 @@ pub(crate) fn limit_connections(parts: &Parts) {
     parts.connections.set(connection_limits(&parts.node.config.load(), &parts.quotas));
 }
 
-/// Memory for the requests of all connections.
+/// The memory budget for requests across all connections.
 pub(super) fn request_memory(config: &BrokerConfig) -> MemoryBudget {
     let chosen = || {
         let there_is = ottla_sys::memory_max().unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! The metadata of a node: its quorum, its controller, and how committed metadata takes effect.
+//! A node's metadata: starts its quorum and controller, and applies committed metadata.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -78,14 +78,14 @@ pub(super) fn open_metadata(
     }
     let quorum = Quorum::open(quorum_config(config, bound, cluster_id, own), &disk, now)?;
     if quorum.adopted() {
-        tracing::info!("the metadata directory was written by another implementation: taken over");
+        tracing::info!("adopted a metadata log directory written by another implementation");
     }
     let rules = Box::new(NodeRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
     let bootstrap = match storage::read_bootstrap(root)? {
         Some(bootstrap) => Some(bootstrap),
-        // A newer Kafka has written the first records of a new cluster to the log already.
+        // Newer Kafka versions have already written the bootstrap records to the log.
         None => Bootstrap::new(None, &Default::default(), config.quorum.voters.is_empty())
             .map_err(StorageError::from)
             .map(Some)?,
@@ -180,9 +180,9 @@ fn controller_config(config: &BrokerConfig, cluster_id: &str) -> ControllerConfi
     controller
 }
 
-/// Makes a new image effective: settings, partitions, coordinators, and last the image that requests are answered from.
-/// Returns whether partitions follow it. They follow none before this process is registered in it: until then the image
-/// may still name this broker as the leader of partitions that other brokers lead by now.
+/// Applies a new image: first to configs, partitions and coordinators, and last to request handling. Returns whether it
+/// was applied to partitions. Partitions skip images until this process is registered in one, because earlier images
+/// may still list this broker as the leader of partitions that other brokers now lead.
 pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> bool {
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
@@ -197,9 +197,10 @@ pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> 
     let has_own_configs = [node.id().to_string(), String::new()].into_iter().any(|name| {
         image.is_config_written_since(&previous, &ConfigResource::new(ConfigKind::Broker, name))
     });
-    // Before the bootstrap records there is nothing to follow, and partitions on disk are not stray.
+    // Before the bootstrap records there is nothing to apply, and partitions on disk must not be treated as stray.
     if (has_own_configs || !delta.is_empty()) && image.metadata_version().is_some() {
-        // Configs and ACLs also follow the images that partitions skip, so they must see what was removed since those.
+        // Configs and ACLs are also applied from the images that partitions skip, so they need the delta since the
+        // previous image to see removals.
         let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
         let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
         let settings = since_previous.as_ref().unwrap_or(&delta);
@@ -214,7 +215,7 @@ pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> 
     follows
 }
 
-/// Starts the task that has partitions opened or recovered again after a shortage.
+/// Starts the task that retries opening or recovering partitions after a resource shortage.
 pub(super) fn retry_partitions(parts: &Parts, publisher: Publisher) -> JoinHandle<()> {
     let directories = parts.replicas.directories.clone();
     tokio::spawn(async move {
@@ -225,7 +226,7 @@ pub(super) fn retry_partitions(parts: &Parts, publisher: Publisher) -> JoinHandl
     })
 }
 
-/// Starts the task that keeps the reserved space of a directory which holds only the metadata.
+/// Starts the task that maintains the reserved space of a dedicated metadata log directory.
 pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
     let (reserve, dir) =
         (directory.log.reserve().clone(), directory.log.path().display().to_string());
@@ -234,14 +235,15 @@ pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
         loop {
             let theirs = reserve.clone();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || step(&theirs)).await {
-                return tracing::error!(dir, %error, "cannot reserve space for the metadata log");
+                return tracing::error!(dir, %error, "failed to reserve space for the metadata log");
             }
             match (std::mem::replace(&mut was_full, reserve.is_full()), was_full) {
                 (false, true) => tracing::error!(
                     dir,
-                    "the disk or its quota is full: the metadata log is using up its reserved space; enlarge the disk, or remove other files from it"
+                    "the disk is full or its quota is exceeded, and the metadata log is using its reserved \
+                     space: enlarge the disk or remove other files from it"
                 ),
-                (true, false) => tracing::info!(dir, "the disk has space again"),
+                (true, false) => tracing::info!(dir, "disk space is available again"),
                 _ => {}
             }
             step = |reserve| reserve.replenish().map(drop);
@@ -252,7 +254,8 @@ pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
 
 const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Applies changed configs and quotas. `has_own_configs`: those of this node, or the cluster's defaults, were written.
+/// Applies changed configs and quotas. `has_own_configs` is set if this node's configs or the cluster defaults were
+/// written.
 fn apply_configs(parts: &Parts, delta: &ImageDelta, image: &ClusterImage, has_own_configs: bool) {
     if !delta.quotas.is_empty() {
         parts.quotas.apply(image);
@@ -269,7 +272,7 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
     let [broker, every_broker] = image.broker_config_layers(node.id());
     let (layers, left_out) = node.layers.load().with_dynamic(&every_broker, &broker);
     for error in left_out {
-        tracing::warn!(%error, "a stored config is left out");
+        tracing::warn!(%error, "ignoring an invalid dynamic config");
     }
     match layers.config() {
         Ok(config) => {
@@ -286,7 +289,7 @@ fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
         }
         Err(errors) => {
             for error in errors {
-                tracing::error!(%error, "stored configs do not go together and have no effect");
+                tracing::error!(%error, "the dynamic configs are inconsistent and were not applied");
             }
         }
     }

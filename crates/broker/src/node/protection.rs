@@ -1,4 +1,5 @@
-//! What protects a node, read before anything else is touched: certificates and logins are wrong most often.
+//! A node's security setup. It is loaded before anything else, because certificates and credentials are the most common
+//! misconfiguration.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::authentication::Authentication;
 use crate::authorization::Authorization;
 use crate::parts::Parts;
 
-/// What protects a node.
+/// A node's TLS, authentication and authorization setup.
 pub(super) struct Protection {
     pub(super) outgoing: Outgoing,
     pub(super) authentication: Authentication,
@@ -34,7 +35,7 @@ impl Protection {
     }
 }
 
-/// Looks for changed certificates, and for keys of identity providers, while the node runs.
+/// Starts the tasks that reload changed certificates and refresh the JWKS of identity providers.
 pub(super) fn keep_current(parts: &Arc<Parts>) -> impl Iterator<Item = JoinHandle<()>> {
     let theirs = parts.clone();
     let keys =

@@ -1,6 +1,6 @@
-//! Changes key stores, trust stores and SASL settings while the node runs (KIP-226).
+//! Dynamic reconfiguration of key stores, trust stores and SASL settings (KIP-226).
 //!
-//! A change is validated before it is stored. It applies to new connections, both accepted and outgoing ones.
+//! A change is validated before it is stored. It applies to new connections, both incoming and outgoing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +18,15 @@ use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
 use crate::parts::Parts;
 
-/// How often a listener that is still closed tries its settings again.
+/// How often a listener that is still closed retries its settings.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Stands for the outgoing connections among the outdated listeners, whose names are in upper case.
+/// The entry for outgoing connections in `outdated_listeners`. It cannot collide with listener names, which are upper
+/// case.
 const OUTGOING: &str = "outgoing";
 
-/// Checks that the node could apply these configs now; `named` are the keys of the request. It reads files and binds ports,
-/// so the caller must be authorized.
+/// Checks that the node could apply these configs now; `request_keys` are the keys in the request. This reads files and
+/// binds ports, so the caller must be authorized.
 pub(crate) fn validate_security(
     parts: &Parts,
     layers: &Layers,
@@ -33,7 +34,7 @@ pub(crate) fn validate_security(
 ) -> Result<(), String> {
     let before = parts.node.layers.load_full();
     let keys = Vec::from_iter(changed_keys(&before, layers).chain(named.iter().copied()));
-    // A store of one listener that cannot be read must not block a change of another.
+    // An unreadable store on one listener must not block a change to another listener.
     let is_affected = |listener: &str| {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let mut keys = keys.iter().filter(|key| affects_listeners(key));
@@ -62,7 +63,7 @@ pub(crate) fn validate_security(
     })
 }
 
-/// Whether a config says which listeners there are, or how they are protected.
+/// Whether a config defines listeners or their security settings.
 pub(crate) fn affects_listeners(name: &str) -> bool {
     is_security_config(name) || is_listener_config(name)
 }
@@ -101,7 +102,7 @@ fn validate_certificates(
             let Some(tls) = current.get(listener) else {
                 return ServerTls::server(settings)?.check_expiry(now);
             };
-            // As in Kafka: other brokers have the same trust store, and must accept this one.
+            // As in Kafka: other brokers use the same trust store, and must accept this broker's certificate.
             if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
             }
@@ -113,13 +114,14 @@ fn validate_certificates(
     Ok(())
 }
 
-/// Applies the node's current configs, and reads their files and references again. Whatever cannot be used stays as it was.
+/// Applies the node's current security configs, reloading their files and config provider references. Settings that
+/// fail to load keep their previous values.
 pub(crate) fn apply_security(parts: &Parts) {
     run_blocking(|| {
         let mut outdated = parts.outdated_listeners.lock();
         let config = parts.node.config.load();
         *outdated = try_to_apply(parts).unwrap_or_else(|error| {
-            tracing::error!(error, "the old security settings stay in use");
+            tracing::error!(error, "failed to apply security settings; keeping the previous ones");
             config.security.listeners.keys().cloned().collect()
         });
         let is_closed = config.listeners.advertised.iter().any(|it| outdated.contains(&it.name));
@@ -141,7 +143,10 @@ fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
             awaits_repair.store(false, Ordering::Release);
         }
         Err(error) => {
-            tracing::error!(error, "connections to other nodes keep their old settings");
+            tracing::error!(
+                error,
+                "failed to apply security settings to outgoing connections; keeping the previous ones"
+            );
             outdated.insert(OUTGOING.to_owned());
         }
     }
@@ -149,8 +154,8 @@ fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
     Ok(outdated)
 }
 
-/// Completes when the node is `ready` and the listener has its dynamic configs. Before it opens, its old settings are the
-/// static ones, which may still have users and CAs that were removed.
+/// Completes when the node is `ready` and the listener's dynamic configs are applied. Until then the listener has only
+/// its static settings, which may include users and CAs that have since been removed.
 pub(crate) async fn until_listener_may_open(
     parts: &Parts,
     listener: &str,
@@ -176,15 +181,16 @@ fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
     if is_outdated {
         tracing::error!(
             listener,
-            "the listener stays closed, and a starting broker that advertises it stays fenced, until its dynamic security \
-             configs can be applied: restore their files, or change them with kafka-configs --bootstrap-controller"
+            "failed to apply the listener's dynamic security configs; until they apply, the listener stays \
+             closed and a starting broker that advertises it stays fenced: restore the files they refer to, or \
+             change them with kafka-configs --bootstrap-controller"
         );
     }
     is_outdated
 }
 
-/// The protection of outgoing connections, whose certificates may change only as those of listeners may. Until the
-/// node `is_running`, stored settings replace the static ones without that check.
+/// Builds the security settings for outgoing connections, whose certificate changes are validated like those of
+/// listeners. Until the node `is_running`, dynamic settings replace the static ones without that validation.
 fn outgoing(
     parts: &Parts,
     config: &BrokerConfig,
@@ -222,7 +228,7 @@ fn resolved(parts: &Parts, layers: &Layers) -> Result<(BrokerConfig, Texts), Str
     layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
 }
 
-/// The text of an error with that of the system, such as why a file cannot be read.
+/// Formats an error together with its source, such as the reason why a file is unreadable.
 pub(super) fn with_cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

@@ -1,4 +1,4 @@
-//! `ottla acl`: who may do what.
+//! `ottla acl`: lists, grants, revokes and explains ACLs.
 
 mod explain;
 
@@ -18,39 +18,40 @@ use crate::terminal::Terminal;
 /// Commands of `ottla acl`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// Lists ACLs: of one resource, with those for all and for prefixes of its name, or all
+    /// List all ACLs, or those that match a resource, including wildcard and prefixed ACLs
     List {
         #[command(flatten)]
         resource: ResourceArgs,
-        /// Only those of this principal, such as User:alice
+        /// Only list ACLs for this principal, such as User:alice
         #[arg(long, value_name = "PRINCIPAL")]
         principal: Option<String>,
     },
-    /// Allows a user something, or denies it
+    /// Add ACLs that allow or deny operations for a user
     Grant(RuleArgs),
-    /// Removes what `grant` with the same arguments has made
+    /// Remove the ACLs that `grant` adds with the same arguments
     Revoke(RuleArgs),
-    /// Says whether a user may do something, which rule decides, and what to type if it should be otherwise
+    /// Show whether a user is authorized for an operation, which rule applies, and how to allow it
     ///
-    /// It changes nothing and logs in as you, not as that user. Reading ACLs needs describe on the cluster, and the
-    /// brokers' super.users needs describe-configs on it; the answer says what could not be read.
+    /// Makes no changes, and authenticates as you, not as that user. Reading ACLs requires describe on the cluster, and
+    /// reading the brokers' super.users requires describe-configs on the cluster; the output notes anything that could
+    /// not be read.
     Explain(explain::ExplainArgs),
 }
 
-/// A resource.
+/// Selects the resource of an ACL.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct ResourceArgs {
-    /// A topic; * stands for all
+    /// Topic name, or * for all topics
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// A group; * stands for all
+    /// Group ID, or * for all groups
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// A transactional id; * stands for all
+    /// Transactional ID, or * for all transactional IDs
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// The cluster itself
+    /// The cluster resource
     #[arg(long)]
     cluster: bool,
 }
@@ -66,34 +67,34 @@ impl ResourceArgs {
         found.or_else(|| self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME)))
     }
 
-    /// The resource, for a command that needs one; `example` is its arguments.
+    /// Returns the resource, or a usage error whose hint shows the arguments in `example`.
     fn required(&self, example: &str) -> Result<(ResourceType, &str), Failure> {
         self.resource().ok_or_else(|| {
             let message =
-                "missing arguments: name a --topic, --group, --transactional-id or --cluster";
-            Failure::usage(message).with_hint(format!("For instance: ottla acl {example}"))
+                "missing resource: specify --topic, --group, --transactional-id or --cluster";
+            Failure::usage(message).with_hint(format!("For example: ottla acl {example}"))
         })
     }
 }
 
-/// A rule for each operation.
+/// Arguments of `ottla acl grant` and `revoke`; they describe one ACL per operation.
 #[derive(Debug, Args)]
 pub(crate) struct RuleArgs {
-    /// The user: alice, or User:alice; * stands for all
+    /// User, as alice or User:alice, or * for all users
     #[arg(value_name = "USER")]
     user: String,
-    /// What: read, write, create, delete, alter, describe, all, ...
+    /// Operations: read, write, create, delete, alter, describe, all, ...
     #[arg(value_name = "OPERATION", required = true, value_parser = operation)]
     operations: Vec<Operation>,
     #[command(flatten)]
     resource: ResourceArgs,
-    /// The name is the beginning of names
+    /// Treat the resource name as a prefix
     #[arg(long, conflicts_with = "cluster")]
     prefixed: bool,
-    /// From this address only
+    /// Apply only to connections from this address
     #[arg(long, value_name = "ADDRESS", default_value = WILDCARD, hide_default_value = true)]
     host: String,
-    /// Denies it, whatever other ACLs allow
+    /// Deny instead of allow; takes precedence over ACLs that allow
     #[arg(long)]
     deny: bool,
 }
@@ -101,10 +102,10 @@ pub(crate) struct RuleArgs {
 fn operation(text: &str) -> Result<Operation, String> {
     let names = || Operation::ALL.iter().map(|one| one.title()).collect::<Vec<_>>().join(", ");
     let text = text.replace('-', "_");
-    text.parse().map_err(|error| format!("{error}; there are {}", names()))
+    text.parse().map_err(|error| format!("{error}; valid operations: {}", names()))
 }
 
-/// `alice` stands for `User:alice`.
+/// Parses a principal; `alice` is short for `User:alice`.
 fn principal(user: &str) -> Principal {
     user.parse().unwrap_or_else(|_| Principal::user(user))
 }
@@ -127,7 +128,7 @@ impl RuleArgs {
     }
 }
 
-/// An ACL in a list.
+/// One row of the ACL listing.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Rule {
@@ -197,8 +198,11 @@ pub(crate) async fn run(
             let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
             if let Some((acl, _)) = acls.iter().zip(&deleted).find(|(_, gone)| gone.is_empty()) {
                 let operation = acl.operation.name().to_lowercase();
-                let message = format!("there is no such ACL of {} for {operation}", acl.principal);
-                let hint = "`ottla acl list` shows what there is.";
+                let message = format!(
+                    "no matching ACL for principal {} and operation {operation}",
+                    acl.principal
+                );
+                let hint = "Run `ottla acl list` to see the existing ACLs.";
                 return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
             }
         }
@@ -207,7 +211,7 @@ pub(crate) async fn run(
     Ok(Exit::Ok)
 }
 
-/// A filter that takes this ACL alone.
+/// A filter that matches only this ACL.
 fn exactly(acl: &Acl) -> AclFilter {
     AclFilter {
         resource_type: Some(acl.resource_type),

@@ -17,28 +17,28 @@ use crate::terminal::Terminal;
 /// Commands of `ottla broker`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BrokerCommand {
-    /// Lists brokers with their numbers of leaders and replicas
+    /// List brokers with their leader and replica counts
     List,
-    /// Shows a broker and its log directories
+    /// Show a broker and its log directories
     Describe {
-        /// The broker
+        /// Broker ID
         id: u32,
     },
-    /// Removes the registration of a broker that is down
+    /// Unregister a broker that is down
     Unregister(UnregisterArgs),
-    /// Moves all replicas to other brokers, so that the broker can be removed
+    /// Reassign all of a broker's replicas so that it can be removed
     Drain(DrainArgs),
 }
 
 /// Arguments of `ottla broker unregister`.
 #[derive(Debug, Args)]
 pub(crate) struct UnregisterArgs {
-    /// The broker
+    /// Broker ID
     id: u32,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Shows the broker's state and number of replicas, and changes nothing
+    /// Show the broker's state and replica count without unregistering it
     #[arg(long)]
     dry_run: bool,
 }
@@ -46,15 +46,15 @@ pub(crate) struct UnregisterArgs {
 /// Arguments of `ottla broker drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// The broker
+    /// Broker ID
     id: u32,
-    /// Bandwidth limit of the moves on each broker, in bytes per second
+    /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
-    /// Starts the moves without waiting for their end
+    /// Start the reassignments without waiting for them to complete
     #[arg(long)]
     no_wait: bool,
-    /// Shows what would be moved, and changes nothing
+    /// Show the planned reassignments without starting them
     #[arg(long)]
     dry_run: bool,
 }
@@ -81,7 +81,7 @@ struct Broker {
     fenced: bool,
     leaders: usize,
     replicas: usize,
-    /// Replicas that are not in sync.
+    /// Number of out-of-sync replicas.
     lagging: usize,
 }
 
@@ -143,8 +143,8 @@ async fn list(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
 async fn found(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     brokers.into_iter().find(|node| node.id == id).ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("no broker {id} is registered"))
-            .with_hint("`ottla broker list` shows the registered brokers.")
+        Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
+            .with_hint("Run `ottla broker list` to see the registered brokers.")
     })
 }
 
@@ -195,7 +195,7 @@ impl Render for Described {
 async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit, Failure> {
     let node = found(admin, id).await?;
     let metadata = admin.client().metadata(None, false).await?;
-    // A fenced broker is usually down, and cannot be asked for its directories.
+    // A fenced broker is usually down, so its log directories cannot be described.
     let directories = if node.fenced { Vec::new() } else { admin.describe_log_dirs(id).await? };
     let directory = |directory: ottla_client::LogDir| Directory {
         path: directory.path,
@@ -227,21 +227,21 @@ async fn unregister(
         return Ok(Exit::Ok);
     }
     if !node.fenced {
-        let message = format!("broker {id} is live");
+        let message = format!("cannot unregister broker {id}: it is live");
         return Err(Failure::new(Exit::Conflict, message).with_hint(format!(
-            "Move its replicas away with `ottla broker drain {id}`, and stop it first."
+            "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));
     }
     let question = match held {
-        0 => format!("Take broker {id} out of the cluster?"),
+        0 => format!("Unregister broker {id}?"),
         _ => format!(
-            "Take broker {id} out of the cluster? It is still assigned {replicas}, which stay \
-             without it; `ottla broker drain {id}` gives them to others."
+            "Unregister broker {id}? It is still assigned {replicas}, which will remain offline; run `ottla \
+             broker drain {id}` to reassign them."
         ),
     };
     terminal.confirm(args.yes, &question)?;
     admin.unregister_broker(id).await?;
-    terminal.say(format!("broker {id} is no longer registered"));
+    terminal.say(format!("unregistered broker {id}"));
     Ok(Exit::Ok)
 }
 
@@ -258,12 +258,11 @@ async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Ex
         let of = TopicPartition::new(topic, partition.index);
         let Some(to) = planner.without(&partition.replicas, id) else {
             let factor = partition.replicas.len();
-            let message = format!("{of} has a replica on every live broker, so none can take over");
+            let message = format!("cannot reassign {of}: every live broker already has a replica");
             let fewer = match factor {
                 0 | 1 => String::new(),
                 _ => format!(
-                    ", or give the topic fewer replicas: `ottla partition move {topic} \
-                     --replication-factor {}`",
+                    ", or lower the replication factor: `ottla partition move {topic} --replication-factor {}`",
                     factor - 1
                 ),
             };
@@ -273,7 +272,7 @@ async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Ex
         moves.push(Move { partition: of, from: partition.replicas.clone(), to });
     }
     if moves.is_empty() {
-        terminal.say(format!("broker {id} holds nothing"));
+        terminal.say(format!("broker {id} has no replicas"));
     } else if !args.dry_run {
         announce(terminal, &moves);
     }

@@ -1,4 +1,4 @@
-//! `ottla client`: the clients that are connected to a node, their software and their use of APIs.
+//! `ottla client`: the clients connected to a node, with their software and API usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use crate::terminal::Terminal;
 /// Commands of `ottla client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
-    /// Lists the clients that are connected to a node, the busiest first
+    /// List the clients connected to a node, busiest first
     List(ListArgs),
-    /// Shows a client's connections, the APIs and versions that it uses, and the metrics that it reports
+    /// Show a client's connections, API versions and reported metrics
     Show {
-        /// `client.id`, or a part of it
+        /// The `client.id`, or a substring of it
         #[arg(value_name = "CLIENT")]
         client: String,
 
@@ -27,7 +27,7 @@ pub(crate) enum ClientCommand {
     },
 }
 
-/// The node to ask.
+/// Arguments of `ottla client list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
@@ -56,7 +56,7 @@ struct Api {
     versions: Vec<u32>,
 }
 
-/// Connections of one client: the same name, software and host.
+/// The aggregate of all connections with the same client ID, software and host.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Client {
@@ -71,7 +71,7 @@ struct Client {
 
 impl TableRow for Client {
     const HEADER: &'static [&'static str] =
-        &["client", "software", "host", "connections", "for s", "sent", "read"];
+        &["client", "software", "host", "connections", "connected (s)", "sent", "read"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -80,24 +80,24 @@ impl TableRow for Client {
             self.host.clone(),
             self.connections.to_string(),
             self.connected_seconds.to_string(),
-            // Sent and read are from the client's view.
+            // "sent" and "read" are from the client's point of view.
             bytes(self.received_bytes),
             bytes(self.sent_bytes),
         ]
     }
 }
 
-/// All details of a client.
+/// The output of `ottla client show`.
 #[derive(Debug, Serialize)]
 struct Shown {
     connections: Vec<Connection>,
-    /// The client's own metrics (KIP-714), by series.
+    /// Metrics pushed by the client (KIP-714), by series.
     metrics: BTreeMap<String, f64>,
 }
 
 impl Render for Shown {
     fn text(&self, text: &mut Text) {
-        let header = ["client", "software", "address", "listener", "for s", "sent", "read"];
+        let header = ["client", "software", "address", "listener", "connected (s)", "sent", "read"];
         let mut table = Table::new(&header);
         let mut apis: BTreeMap<i16, (&str, BTreeSet<u32>)> = BTreeMap::new();
         for it in &self.connections {
@@ -124,7 +124,7 @@ impl Render for Shown {
         text.table(&table);
         if !self.metrics.is_empty() {
             text.gap();
-            let mut table = Table::new(&["measured by the client", "value"]);
+            let mut table = Table::new(&["client metric", "value"]);
             for (series, value) in &self.metrics {
                 table.row([series.clone(), value.to_string()]);
             }
@@ -142,8 +142,8 @@ pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Ex
             let mut connections = connections(&http).await?;
             connections.retain(|connection| connection.client_id.contains(&client));
             if connections.is_empty() {
-                let message = format!("no client called `{client}` is connected to this node");
-                let hint = "`ottla client list` shows the connected clients; each node knows only its own.";
+                let message = format!("no client matching `{client}` is connected to this node");
+                let hint = "Run `ottla client list` to see the connected clients; each node lists only its own connections.";
                 return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
             }
             let text = http.ask("/metrics", None).await?;
@@ -154,11 +154,11 @@ pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Reads a node's list of connections.
+/// Fetches a node's connections.
 pub(super) async fn connections(http: &HttpArgs) -> Result<Vec<Connection>, Failure> {
     let answer = http.ask("/clients", None).await?;
     serde_json::from_slice(&answer).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot read the list of clients: {error}"))
+        Failure::new(Exit::Failed, format!("failed to parse the client list: {error}"))
     })
 }
 
@@ -173,7 +173,7 @@ fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// One line for each client, the busiest first.
+/// Aggregates connections into one row per client, busiest first.
 fn merged(connections: &[Connection]) -> Vec<Client> {
     let mut clients: BTreeMap<(&str, String, &str), Client> = BTreeMap::new();
     for it in connections {
@@ -198,7 +198,7 @@ fn merged(connections: &[Connection]) -> Vec<Client> {
     clients
 }
 
-/// The metrics that these clients have sent, without the labels that identify the client.
+/// Extracts the metrics pushed by these clients, dropping the labels that identify the client.
 fn measured(text: &str, connections: &[Connection]) -> BTreeMap<String, f64> {
     let ids: BTreeSet<_> =
         connections.iter().map(|it| format!("client_id=\"{}\"", it.client_id)).collect();

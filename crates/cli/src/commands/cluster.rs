@@ -22,39 +22,40 @@ use crate::terminal::Terminal;
 /// Commands of `ottla cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Shows the cluster's id and its brokers
+    /// Show the cluster ID and brokers
     Info,
-    /// Shows problems of partitions, brokers and controllers, and how to fix them
+    /// Report partition, broker and controller problems, and how to fix them
     ///
-    /// The exit code is 10 if there is a problem. `ottla doctor` checks what clients need: addresses, disks, clocks.
+    /// Exits with code 10 if there is a problem. Use `ottla doctor` to check what clients need: addresses, disks and
+    /// clocks.
     Health,
-    /// Prints the cluster's id
+    /// Print the cluster ID
     Id,
-    /// Shows features and their levels
+    /// Show or change feature levels
     Features {
-        /// Raises a feature to a level; may be given several times
+        /// Upgrade a feature to this level (repeatable)
         #[arg(long, value_name = "NAME=LEVEL")]
         upgrade: Vec<String>,
-        /// Lowers a feature to a level, if no metadata is lost; may be given several times
+        /// Downgrade a feature to this level, provided that no metadata is lost (repeatable)
         #[arg(long, value_name = "NAME=LEVEL", conflicts_with = "upgrade")]
         downgrade: Vec<String>,
-        /// Checks whether the command would succeed, and changes nothing
+        /// Validate the change without applying it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Releases of the nodes, and the features that wait for them: status, finalize, downgrade
+    /// Manage release upgrades and the features that they enable: status, finalize, downgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
-    /// Restarts all nodes one at a time, each only when all replicas are in sync
+    /// Perform a rolling restart, waiting for all replicas to be in sync before each node
     ///
-    /// Brokers come first and the leader of the controllers last. Without --command it shows that order, and ends with 10
-    /// if no node may be restarted now.
+    /// Brokers are restarted first and the active controller last. Without --command, prints the restart order and
+    /// exits with code 10 if it is not safe to restart a node now.
     Roll(roll::RollArgs),
-    /// Shows the APIs that the bootstrap broker offers
+    /// Show the API versions that the bootstrap broker supports
     ApiVersions,
-    /// Shows log directories and their contents
+    /// Show log directories and their contents
     LogDirs {
-        /// Only this broker
+        /// Only show this broker
         #[arg(long, value_name = "ID")]
         broker: Option<u32>,
     },

@@ -21,51 +21,51 @@ use crate::terminal::Terminal;
 /// Commands of `ottla config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Shows the configs of a topic, broker or group
+    /// Show the configs of a topic, broker or group
     Describe(DescribeArgs),
-    /// Sets and removes configs of a topic, broker or group
+    /// Set or delete configs of a topic, broker or group
     Alter(AlterArgs),
-    /// Lists the resources that have dynamic configs
+    /// List the resources that have dynamic configs
     List {
-        /// Only this kind
+        /// Only list this resource type
         #[arg(value_enum)]
         kind: Option<Kind>,
     },
-    /// Explains a key: meaning, default, allowed values, whether it can be changed at run time
+    /// Explain a config key: meaning, default, valid values, and whether it can be changed at run time
     Explain {
-        /// The key
+        /// Config key
         key: String,
-        /// Also shows its value in this server.properties, and the line
+        /// Also show its value and line number in this server.properties
         #[arg(short = 'c', long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Lists all keys
+    /// List all config keys
     Keys {
-        /// Only keys that contain this text
+        /// Only list keys that contain this text
         pattern: Option<String>,
     },
-    /// Checks a server.properties, and prints the errors and warnings that a start with it would give
+    /// Validate a server.properties and print the errors and warnings that it would cause at startup
     Check {
-        /// The file
+        /// Path to server.properties
         file: PathBuf,
-        /// Sets a key, overriding the file; may be given several times
+        /// Set a config, overriding the file (repeatable)
         #[arg(long = "override", value_name = "KEY=VALUE")]
         overrides: Vec<String>,
-        /// Makes unknown keys errors, as `ottla server --strict` does
+        /// Treat unknown keys as errors, like `ottla server --strict`
         #[arg(long)]
         strict: bool,
-        /// Has no effect any more: unknown keys are warnings without `--strict`
+        /// Has no effect: without `--strict`, unknown keys are only warnings
         #[arg(long, hide = true, conflicts_with = "strict")]
         lenient: bool,
     },
 }
 
-/// Kinds of resources that have configs.
+/// Config resource types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// A topic
     Topic,
-    /// A broker, by id
+    /// A broker, by ID
     Broker,
     /// The log levels of a broker
     BrokerLogger,
@@ -78,15 +78,15 @@ pub(crate) enum Kind {
 /// Arguments of `ottla config describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
-    /// Kind of the resource
+    /// Resource type
     #[arg(value_enum)]
     kind: Kind,
-    /// Name or id of the resource; for brokers it may be left out, for the default of all brokers
+    /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
-    /// Also shows configs with default values
+    /// Include configs that have their default value
     #[arg(short, long)]
     all: bool,
-    /// Also shows the meaning of each key
+    /// Include the documentation of each key
     #[arg(long)]
     docs: bool,
 }
@@ -94,24 +94,24 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `ottla config alter`.
 #[derive(Debug, Args)]
 pub(crate) struct AlterArgs {
-    /// Kind of the resource
+    /// Resource type
     #[arg(value_enum)]
     kind: Kind,
-    /// Name or id of the resource; for brokers it may be left out, for the default of all brokers
+    /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
-    /// Sets a config; may be given several times
+    /// Set a config (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Removes a config, so that its default applies; may be given several times
+    /// Delete a config, reverting to its default (repeatable)
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
-    /// Adds a value to a list; may be given several times
+    /// Append a value to a list config (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     append: Vec<(String, String)>,
-    /// Removes a value from a list; may be given several times
+    /// Remove a value from a list config (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     subtract: Vec<(String, String)>,
-    /// Checks whether the command would succeed, and changes nothing
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -155,7 +155,7 @@ async fn resource(
         (Kind::Broker, None) => "",
         (kind, None) => {
             let kind = kind.resource().name();
-            return Err(Failure::usage(format!("missing name of the {kind}")));
+            return Err(Failure::usage(format!("missing {kind} name")));
         }
     };
     if kind == Kind::Topic {
@@ -235,7 +235,7 @@ async fn describe(admin: &Admin, args: &DescribeArgs, terminal: Terminal) -> Res
     let entries: Vec<_> = entries.into_iter().filter(wanted).map(Entry::from_client).collect();
     terminal.print(&entries)?;
     if !args.all {
-        terminal.say("Defaults are left out; --all shows them.");
+        terminal.say("Default values are omitted; use --all to show them.");
     }
     Ok(Exit::Ok)
 }
@@ -258,7 +258,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     changes.extend(args.delete.iter().map(|name| change(AlterOp::Delete, name, None)));
     if changes.is_empty() {
         return Err(Failure::usage(
-            "nothing to alter: add --set, --delete, --append or --subtract",
+            "nothing to alter: specify --set, --delete, --append or --subtract",
         ));
     }
     let resource = resource(admin, args.kind, args.name.as_deref()).await?;
@@ -271,7 +271,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Suggests the nearest key if the failure is an unknown key.
+/// Adds a "did you mean" hint to the failure if one of the keys is unknown.
 fn near_key(kind: Kind, changes: &[ConfigAlteration], failure: Failure) -> Failure {
     use ottla_config::table;
     let names: Vec<&str> = match kind {
@@ -344,11 +344,11 @@ fn explain(key: &str, file: Option<&Path>, terminal: Terminal) -> Result<Exit, F
     };
     let text = ottla_config::explain(key, settings.as_ref()).map_err(|message| {
         Failure::new(Exit::NotFound, message)
-            .with_hint("`ottla config keys TEXT` lists the keys that contain a text.")
+            .with_hint("Run `ottla config keys TEXT` to search for keys.")
     })?;
     terminal.print(&Explained { key: key.to_owned(), text })?;
     if !problems.is_empty() {
-        terminal.say(format!("No node can start with this file:\n{}", problems.join("\n")));
+        terminal.say(format!("A node cannot start with this file:\n{}", problems.join("\n")));
     }
     Ok(Exit::Ok)
 }
@@ -403,7 +403,7 @@ impl Render for Checked {
             text.line(format!("notice   {notice}"));
         }
         if self.problems.is_empty() {
-            text.line(format!("{}: a node can start with this", self.file));
+            text.line(format!("{}: configuration is valid", self.file));
         }
     }
 }

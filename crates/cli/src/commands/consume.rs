@@ -1,4 +1,4 @@
-//! `ottla consume`: prints records, alone or as a member of a group.
+//! `ottla consume`: prints records, either standalone or as a group member.
 
 use std::time::Duration;
 
@@ -24,14 +24,13 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla consume`.
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
-    /// The topics
+    /// Topics to consume
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Starts at the oldest record; a group does so only in partitions without a committed offset
+    /// Start at the earliest offset; with --group, only for partitions without a committed offset
     #[arg(long)]
     from_beginning: bool,
-    /// Where to start: beginning, end, an offset, +N records after the beginning, -N before the
-    /// end, or @MILLISECONDS
+    /// Start position: beginning, end, an offset, +N records after the beginning, -N before the end, or @MILLISECONDS
     #[arg(
         long,
         value_name = "WHERE",
@@ -39,29 +38,28 @@ pub(crate) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: Option<String>,
-    /// Only these partitions; may be given several times
+    /// Only consume this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
     partitions: Vec<u32>,
-    /// Reads as a member of this group and commits offsets
+    /// Join this consumer group and commit offsets
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
-    /// Format of a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers,
-    /// %T timestamp, \n \t
+    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n \t
     #[arg(short, long, default_value = "%v\\n", value_name = "FORMAT")]
     format: String,
-    /// Ends after this many records
+    /// Exit after this many records
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
-    /// Ends after the last record that exists now, or when no broker can be reached for `--timeout`
-    /// seconds; without this option the command waits for new records and through outages
+    /// Exit at the current end of the log, or when no broker is reachable for `--timeout` seconds; by default, wait for
+    /// new records and retry through outages
     #[arg(short, long)]
     exit_at_end: bool,
-    /// Hides records of open and aborted transactions
+    /// Skip records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
 }
 
-/// A record as JSON or YAML.
+/// A record in JSON or YAML output.
 #[derive(Serialize)]
 struct Shown<'a> {
     topic: &'a str,
@@ -75,7 +73,7 @@ struct Shown<'a> {
     headers: Vec<(String, Option<String>)>,
 }
 
-/// UTF-8 as text, other bytes as base64 in another field, so that the two cannot be confused.
+/// UTF-8 is emitted as text and other bytes as base64, under different field names so that the two cannot be confused.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum KeyField {
@@ -106,7 +104,7 @@ pub(crate) async fn run(
         existing(&admin, topic).await?;
     }
     if let Some(group) = &args.group {
-        // If the group cannot work, the command fails after `--timeout` instead of waiting on.
+        // Fail after `--timeout` if the group has no coordinator, instead of waiting forever.
         admin.client().coordinator(group).await?;
     }
     let mut options = ConsumerOptions::default();
@@ -123,7 +121,7 @@ pub(crate) async fn run(
         ))),
         None => Source::Alone(Box::new(assigned(&admin, &args, options).await?)),
     };
-    // With --exit-at-end the command must end, so an outage is limited by the timeout.
+    // With --exit-at-end the command must terminate, so outages are bounded by the timeout.
     let patience = args.exit_at_end.then(|| Duration::from_secs(connection.timeout.max(1)));
     let outage = Outage::new(patience);
     let ended = print_all(&mut source, &args, &format, outage, terminal).await;
@@ -171,7 +169,7 @@ async fn print_all(
     Ok(Exit::Ok)
 }
 
-/// The records of the next poll. While no broker can be reached: none, after a pause.
+/// Polls for records. If no broker is reachable, backs off and returns no records.
 async fn next(
     source: &mut Source,
     outage: &mut Outage,
@@ -179,9 +177,9 @@ async fn next(
 ) -> Result<Vec<ConsumedRecord>, Failure> {
     match source.poll().await {
         Ok(records) => {
-            // The outage ends only when the partition leaders have answered.
+            // The outage is over only once the partition leaders have responded.
             if source.hindered().is_none() && outage.ended() {
-                terminal.warn("connected again");
+                terminal.warn("reconnected");
             }
             Ok(records)
         }
@@ -201,7 +199,7 @@ impl Source {
         }
     }
 
-    /// What keeps the consumer from reading some partitions, while it may read others.
+    /// Why some partitions cannot be read at the moment; others may still be readable.
     fn hindered(&self) -> Option<Waiting> {
         match self {
             Self::Alone(consumer) => consumer.hindered(),
@@ -209,8 +207,8 @@ impl Source {
         }
     }
 
-    /// Whether all records up to the end offsets have been returned. The end offsets are those of the first
-    /// empty poll, since an acknowledged record is not visible before its sync.
+    /// Whether all records up to the end offsets have been returned. The end offsets are fetched at the first empty
+    /// poll, because an acknowledged record is not visible until it is synced.
     async fn has_ended(&self, ends: &mut Option<Ends>) -> Result<bool, ClientError> {
         let at_end = match self {
             Self::Alone(consumer) => consumer.is_at_end(),
@@ -266,7 +264,7 @@ impl Begin {
             },
         };
         parsed.ok_or_else(|| {
-            Failure::usage(format!("{text:?} is not a start position"))
+            Failure::usage(format!("invalid start position {text:?}"))
                 .with_hint("Valid positions: beginning, end, 42, +10, -10, @1700000000000.")
         })
     }
@@ -367,7 +365,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Time limit of one poll; Ctrl-C interrupts it.
+/// Timeout of one poll; Ctrl-C interrupts the poll.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! `ottla doctor`: can clients use this cluster from here, can this node run here, and if not, why.
+//! `ottla doctor`: diagnoses whether clients can use a cluster from this machine, and whether a node can run on it.
 //!
-//! It changes nothing and takes no lock. Checks that it cannot make are reported as skipped.
+//! Makes no changes and takes no locks. Checks that cannot be performed are reported as skipped.
 
 mod certificates;
 mod cluster;
@@ -27,10 +27,10 @@ pub use endpoint::who_listens;
 /// Arguments of `ottla doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Also checks the node of this server.properties: its directories, certificates and ports on this machine
+    /// Also check the local node with this server.properties: its directories, certificates and ports
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Sets a key, overriding the file; may be given several times
+    /// Set a config, overriding the file (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct DoctorArgs {
 #[serde(rename_all = "lowercase")]
 enum Verdict {
     Ok,
-    /// The check could not be made.
+    /// The check could not be performed.
     Skipped,
     Warning,
     Failed,
@@ -112,19 +112,19 @@ impl Report {
             "log directories",
             verdict,
             detail,
-            "A full disk refuses records: free space, shorten retention (`ottla config alter topic NAME \
+            "Writes fail when the disk is full: free up space, reduce retention (`ottla config alter topic NAME \
              --set retention.bytes=BYTES`), or add a directory to log.dirs.",
         );
     }
 }
 
-/// Free bytes below which a node can hardly create another segment.
+/// Free space, in bytes, below which a node may be unable to roll a new segment.
 const SPACE_FAILED: u64 = 64 << 20;
 
-/// A warning is given when less than a twentieth of the disk is free.
+/// Warn when less than 1/20 of the disk is free.
 const SPACE_WARNED: u64 = 20;
 
-/// Time limit of each request; a broker that takes longer is reported as failed.
+/// Timeout of each request; a broker that takes longer is reported as failed.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(
@@ -144,7 +144,7 @@ pub(crate) async fn run(
             _ => {}
         }
     }
-    // There is no client address if the node is only a controller, or if its configuration is invalid.
+    // There is no client address if the node is controller-only or its configuration is invalid.
     let nowhere =
         args.config.is_some() && node.as_ref().and_then(LocalNode::client_address).is_none();
     if connection.brokers_given || !nowhere {

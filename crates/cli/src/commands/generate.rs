@@ -1,6 +1,6 @@
-//! `ottla generate`: Grafana dashboards and Prometheus rules for monitoring a cluster, and manual pages.
+//! `ottla generate`: Grafana dashboards and Prometheus rules for monitoring a cluster, and man pages.
 //!
-//! Made from the tables in `dashboards` and `alerts`, without connecting to a broker.
+//! Generated from the tables in `dashboards` and `alerts`, without connecting to a broker.
 
 mod alerts;
 mod dashboard;
@@ -21,19 +21,19 @@ use crate::terminal::Terminal;
 /// Commands of `ottla generate`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GenerateCommand {
-    /// Writes dashboards for Grafana 10 and later
+    /// Generate dashboards for Grafana 10 and later
     ///
-    /// The dashboards are cluster, quorum, topics, groups, clients and log. Import the files into Grafana, and
-    /// choose the data source and the cluster (a Prometheus job) there.
+    /// The dashboards are cluster, quorum, topics, groups, clients and log. Import the files into Grafana, then select
+    /// the data source and the cluster (a Prometheus job).
     Grafana(GrafanaArgs),
-    /// Writes alerting rules for Prometheus
+    /// Generate Prometheus alerting rules
     ///
-    /// Each alert links to a page with instructions. Each cluster must be a Prometheus job of its own, with all its
+    /// Each alert links to a runbook page. Each cluster must be a separate Prometheus job that scrapes all of its
     /// nodes.
     PrometheusRules(RulesArgs),
-    /// Writes a manual page for each command
+    /// Generate a man page for each command
     Man {
-        /// Directory for the pages; created if missing
+        /// Output directory; created if missing
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
@@ -42,11 +42,11 @@ pub(crate) enum GenerateCommand {
 /// Arguments of `ottla generate grafana`.
 #[derive(Debug, Args)]
 pub(crate) struct GrafanaArgs {
-    /// Only this dashboard; printed to stdout without --dir
+    /// Only generate this dashboard; printed to stdout unless --dir is set
     #[arg(short, long, value_name = "NAME")]
     dashboard: Option<String>,
 
-    /// Directory for the files, ottla-NAME.json; created if missing
+    /// Output directory for the ottla-NAME.json files; created if missing
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -54,11 +54,11 @@ pub(crate) struct GrafanaArgs {
 /// Arguments of `ottla generate prometheus-rules`.
 #[derive(Debug, Args)]
 pub(crate) struct RulesArgs {
-    /// File for the rules; printed to stdout if left out
+    /// Output file; defaults to stdout
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Address of the pages of docs/runbook, for the links in alerts
+    /// Base URL of the docs/runbook pages that the alerts link to
     #[arg(long, value_name = "URL", default_value = "docs/runbook")]
     runbook: String,
 }
@@ -87,7 +87,7 @@ fn grafana(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
     let chosen = match &args.dashboard {
         Some(name) => match named(name) {
             Some(dashboard) => std::slice::from_ref(dashboard),
-            None => return Err(choose(&format!("there is no dashboard {name:?}"))),
+            None => return Err(choose(&format!("unknown dashboard {name:?}"))),
         },
         None => dashboards::ALL,
     };
@@ -101,24 +101,24 @@ fn grafana(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
             Ok(())
         }
         (None, [only]) => terminal.raw(grafana::json(only).as_bytes()),
-        (None, _) => Err(choose("one dashboard can be printed, and there are several")),
+        (None, _) => Err(choose("only one dashboard can be printed to stdout")),
     }
 }
 
 fn choose(message: &str) -> Failure {
     let names: Vec<&str> = dashboards::ALL.iter().map(|dashboard| dashboard.name).collect();
     Failure::usage(message).with_hint(format!(
-        "Choose one with --dashboard: {}; or write all of them with --dir DIR.",
+        "Choose one with --dashboard ({}), or write all of them with --dir DIR.",
         names.join(", ")
     ))
 }
 
 fn write(file: &Path, text: &str, terminal: Terminal) -> Result<(), Failure> {
     std::fs::write(file, text).map_err(|error| unwritten(file, &error))?;
-    terminal.say(format!("{} written", file.display()));
+    terminal.say(format!("wrote {}", file.display()));
     Ok(())
 }
 
 fn unwritten(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("{}: {error}", path.display()))
+    Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
 }

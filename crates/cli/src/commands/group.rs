@@ -26,43 +26,43 @@ use crate::terminal::Terminal;
 /// Commands of `ottla group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Lists groups
+    /// List groups
     List,
-    /// Shows members, offsets and lag of groups
+    /// Show the members, offsets and lag of groups
     Describe {
-        /// The groups
+        /// Group IDs
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Shows members that joined, left or were removed, and why groups rebalanced
+    /// Show membership changes and the reasons for rebalances
     History(HistoryArgs),
-    /// Deletes groups that have no members, with their offsets
+    /// Delete empty groups and their offsets
     Delete {
-        /// The groups
+        /// Group IDs
         #[arg(required = true)]
         groups: Vec<String>,
-        /// Does not ask for confirmation
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Only shows what would be deleted
+        /// Show what would be deleted without deleting it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Moves the offsets of a group that has no members
+    /// Reset the offsets of an empty group
     ResetOffsets(ResetArgs),
-    /// Removes a group's offsets in a topic
+    /// Delete a group's offsets for a topic
     DeleteOffsets {
-        /// The group
+        /// Group ID
         group: String,
-        /// The topic
+        /// Topic name
         topic: String,
-        /// Does not ask for confirmation
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
-    /// Takes a record from the member of a share group that holds it, so that it is delivered again
+    /// Release a record acquired by a share group member, so that it is redelivered
     Release(RecordArgs),
-    /// Gives up a record that a share group is stuck at, as if a member had rejected it
+    /// Archive a record that a share group is stuck on, as if a member had rejected it
     Archive(RecordArgs),
 }
 
@@ -70,33 +70,33 @@ pub(crate) enum GroupCommand {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]
 pub(crate) struct ResetArgs {
-    /// The group
+    /// Group ID
     group: String,
-    /// A topic, or some of its partitions as topic:0,1; all topics with offsets of the group if left out
+    /// Topic, or specific partitions as topic:0,1; defaults to all topics with committed offsets
     #[arg(short, long = "topic", value_name = "TOPIC[:N,...]")]
     topics: Vec<String>,
-    /// To the oldest record
+    /// Reset to the earliest offset
     #[arg(long, group = "target")]
     to_earliest: bool,
-    /// To the end, after the newest record
+    /// Reset to the latest offset
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, group = "target", value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// To the first record at or after this time, in milliseconds
+    /// Reset to the first record at or after this timestamp, in milliseconds
     #[arg(long, group = "target", value_name = "MILLISECONDS")]
     to_timestamp: Option<i64>,
-    /// By this many records, forward or back
+    /// Shift the offsets by N records; negative values move back
     #[arg(long, group = "target", value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// To the offsets in a file, in the format of `kafka-consumer-groups --export`: topic,partition,offset
+    /// Reset to the offsets in a CSV file (topic,partition,offset), as written by `kafka-consumer-groups --export`
     #[arg(long, group = "target", value_name = "FILE", conflicts_with = "topics")]
     from_file: Option<String>,
-    /// Shows what would change, and changes nothing
+    /// Show the new offsets without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -116,7 +116,10 @@ pub(crate) async fn run(
                 groups.iter().for_each(|id| terminal.say(format!("{id} would be deleted")));
                 return Ok(Exit::Ok);
             }
-            terminal.confirm(yes, &format!("Delete {} with all offsets?", groups.join(", ")))?;
+            terminal.confirm(
+                yes,
+                &format!("Delete {}, including all committed offsets?", groups.join(", ")),
+            )?;
             let mut failures = Vec::new();
             for id in &groups {
                 match admin.delete_group(id).await {
@@ -191,9 +194,9 @@ pub(super) async fn near_group(admin: &Admin, id: &str, failure: Failure) -> Fai
     {
         return Failure::new(
             Exit::NotFound,
-            format!("{id} is a {kind} group, and the cluster has turned those off"),
+            format!("{id} is a {kind} group, but that group type is disabled in this cluster"),
         )
-        .with_hint(format!("kafka-features upgrade --feature {kind}.version=1 turns them on."));
+        .with_hint(format!("Enable it with `kafka-features upgrade --feature {kind}.version=1`."));
     }
     with_name(id, groups.iter().map(|group| group.id.as_str()), failure)
 }
@@ -241,7 +244,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     if partitions.is_empty() {
         let message = format!("group {} has no offsets", args.group);
         return Err(Failure::new(Exit::NotFound, message)
-            .with_hint("Name the topics with --topic to set some."));
+            .with_hint("Use --topic to specify the topics to set offsets for."));
     }
     let mut targets = BTreeMap::new();
     for key in &partitions {
@@ -273,7 +276,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// The offsets that a file has for the group.
+/// Loads the group's offsets from a file.
 async fn saved(
     admin: &Admin,
     path: &str,
@@ -290,10 +293,10 @@ async fn saved(
             Err(Failure::new(Exit::NotFound, format!("{path} does not exist")))
         }
         Err(Unusable::Unreadable(why)) => {
-            Err(Failure::new(Exit::Failed, format!("{path} cannot be read{why}")))
+            Err(Failure::new(Exit::Failed, format!("failed to read {path}{why}")))
         }
         Err(Unusable::Invalid(lines)) => Err(Failure::new(Exit::Failed, lines.join("\n"))
-            .with_hint("No offset was changed. Each line must be topic,partition,offset.")),
+            .with_hint("No offsets were changed. Each line must be topic,partition,offset.")),
     }
 }
 
@@ -314,7 +317,8 @@ async fn chosen(
 fn topic_and_partitions(text: &str) -> Result<(&str, Vec<u32>), Failure> {
     let Some((topic, numbers)) = text.split_once(':') else { return Ok((text, Vec::new())) };
     let numbers = numbers.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>();
-    let invalid = |_| Failure::usage(format!("{text:?} is not topic:0,1"));
+    let invalid =
+        |_| Failure::usage(format!("invalid partition list {text:?}: expected topic:0,1"));
     Ok((topic, numbers.map_err(invalid)?))
 }
 
@@ -341,13 +345,13 @@ async fn target(
         }
         ResetArgs { shift_by: Some(by), .. } => {
             let own = own.ok_or_else(|| {
-                Failure::usage(format!("{topic}-{index} has no offset that could be shifted"))
+                Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))
             })?;
             Offset(own.0.saturating_add_signed(*by))
         }
         _ => end,
     };
-    // Limited to the log's range: beyond it, consumers would apply auto.offset.reset.
+    // Clamp to the log's range; outside it, consumers would apply auto.offset.reset.
     Ok(wanted.clamp(start, end.max(start)))
 }
 

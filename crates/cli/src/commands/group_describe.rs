@@ -1,4 +1,5 @@
-//! `ottla group describe`: members, offsets and lag; a share group's records in flight, and a streams group's tasks.
+//! `ottla group describe`: members, offsets and lag, plus a share group's in-flight records and a streams group's
+//! tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ struct Member {
     thread: Option<Thread>,
 }
 
-/// A member of a streams group; tasks have the names that Kafka Streams gives them, such as `1_0`.
+/// The stream thread behind a streams group member. Task IDs use the Kafka Streams format, such as `1_0`.
 #[derive(Serialize)]
 struct Thread {
     process: String,
@@ -150,7 +151,7 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
             None => (admin.describe_group(id).await?, Vec::new()),
         },
     };
-    // Before KIP-1043 a group that does not exist was described as dead.
+    // Before KIP-1043, a nonexistent group was described as `Dead`.
     if group.state == "Dead" && committed.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("group {id} does not exist")));
     }
@@ -158,7 +159,7 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
     let (mut ends, mut in_flight) = (BTreeMap::new(), Vec::new());
     for (topic, indexes) in by_topic(keys.iter().copied()) {
-        // A topic may be gone while the group still has offsets in it.
+        // The topic may have been deleted while the group still has offsets for it.
         for (index, end) in
             admin.list_offsets(topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
         {
@@ -173,7 +174,7 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
         .map(|key| {
             let own = committed.get(key).copied();
             let end = ends.get(key).copied().flatten();
-            // A partition of a share group has many members.
+            // In a share group, a partition has no single owner.
             let owner = owners.get(key).filter(|_| !is_share);
             Progress {
                 topic: key.0.clone(),

@@ -1,4 +1,4 @@
-//! `ottla group history`: members that joined, left or were removed, why a group rebalanced, and how long that took.
+//! `ottla group history`: membership changes, and the reason and duration of each rebalance.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla group history`.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// The group; all groups that this node coordinates if left out
+    /// Group ID; defaults to all groups that this node coordinates
     #[arg(value_name = "GROUP")]
     group: Option<String>,
 
@@ -62,16 +62,16 @@ fn ago(time: Duration) -> String {
 pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let answer = args.http.ask("/groups/history", None).await?;
     let mut events: Vec<Event> = serde_json::from_slice(&answer).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot read the group history: {error}"))
+        Failure::new(Exit::Failed, format!("failed to parse the group history: {error}"))
     })?;
     if let Some(group) = &args.group {
         events.retain(|event| event.group == *group);
     }
     if events.is_empty() {
-        let hint = "Only the group's coordinator has a history, and only since it took over the group; \
-                    `ottla group describe` names it.";
+        let hint = "Only the group's coordinator has its history, and only since it became coordinator; `ottla group \
+             describe` shows the coordinator.";
         let what = args.group.as_deref().unwrap_or("any group");
-        let message = format!("this node has no history of {what}");
+        let message = format!("this node has no history for {what}");
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
     }
     terminal.print(&events)?;

@@ -1,4 +1,4 @@
-//! The offsets of a group, for which share groups have requests of their own.
+//! Reads and changes a group's offsets, using the share group APIs where needed.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,12 @@ use ottla_types::{Offset, PartitionIndex};
 type Key = (String, PartitionIndex);
 
 pub(super) struct GroupOffsets {
-    /// The group, if it is a share group.
+    /// The group's description, if it is a share group.
     pub(super) share: Option<GroupDescription>,
     /// Committed offsets, or a share group's start offsets.
     pub(super) at: BTreeMap<Key, Offset>,
-    /// Of a share group, which may be done with records after its start offset.
+    /// Lag per share-partition, as reported by the broker, since records after the start offset may already be
+    /// processed. Empty for other groups.
     pub(super) lags: BTreeMap<Key, u64>,
 }
 
@@ -43,7 +44,7 @@ impl GroupOffsets {
         }
     }
 
-    /// `indexes` are all that the group has in the topic.
+    /// Deletes the group's offsets for `topic`. `indexes` must list all partitions of the topic that have an offset.
     pub(super) async fn delete(
         &self,
         admin: &Admin,

@@ -1,4 +1,4 @@
-//! A share group's records in flight: how `ottla group describe` shows them, and `ottla group release|archive`.
+//! A share group's in-flight records: their listing in `ottla group describe`, and `ottla group release|archive`.
 
 use clap::Args;
 use ottla_client::{Admin, GroupDescription};
@@ -15,20 +15,20 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla group release` and `ottla group archive`.
 #[derive(Debug, Args)]
 pub(crate) struct RecordArgs {
-    /// The share group
+    /// Share group ID
     group: String,
-    /// The record's topic
+    /// Topic of the record
     topic: String,
-    /// Its partition
+    /// Partition of the record
     partition: u32,
-    /// Its offset; `ottla group describe` shows the oldest in flight
+    /// Offset of the record; `ottla group describe` shows the oldest in-flight offset
     offset: u64,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
-/// The records in flight of one partition.
+/// The in-flight records of one share-partition.
 #[derive(Serialize)]
 pub(super) struct Pending {
     topic: String,
@@ -40,7 +40,8 @@ pub(super) struct Pending {
     client_id: Option<String>,
 }
 
-/// Nothing if the leaders do not tell: they are Kafka's, or the user may not read the queue.
+/// Fetches the in-flight records. Returns nothing if the leaders are Kafka brokers or the user is not authorized to
+/// read the share-partitions.
 pub(super) async fn pending(
     admin: &Admin,
     group: &GroupDescription,
@@ -95,7 +96,7 @@ pub(super) async fn overrule(
 ) -> Result<Exit, Failure> {
     let RecordArgs { group, topic, partition, offset, yes } = args;
     if admin.describe_share_group(group).await?.is_none() {
-        let failure = Failure::new(Exit::NotFound, format!("there is no share group {group}"));
+        let failure = Failure::new(Exit::NotFound, format!("share group {group} does not exist"));
         return Err(near_group(admin, group, failure).await);
     }
     wanted_partitions(&existing(admin, topic).await?, &[*partition])?;
@@ -104,13 +105,13 @@ pub(super) async fn overrule(
     if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
         return Err(Failure::new(
             Exit::NotFound,
-            format!("group {group} has got no record of {topic}-{partition}"),
+            format!("group {group} has not consumed from {topic}-{partition}"),
         ));
     }
     let question = match archives {
-        true => format!("Never deliver {record} to {group} again?"),
+        true => format!("Archive {record}? It will never be delivered to {group} again."),
         false => {
-            format!("Deliver {record} to {group} again, though a member may still work on it?")
+            format!("Redeliver {record} to {group}? A member may still be processing it.")
         }
     };
     terminal.confirm(*yes, &question)?;
@@ -121,12 +122,16 @@ pub(super) async fn overrule(
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
                 Failure::new(
                     Exit::Failed,
-                    format!("the leader of {topic}-{partition} is no Ottla, and cannot do that"),
+                    format!(
+                        "the leader of {topic}-{partition} is not an Ottla broker and does not support this operation"
+                    ),
                 )
             }
             Some(ErrorCode::InvalidRecordState) => {
                 Failure::new(Exit::NotFound, format!("{record} is not in flight")).with_hint(
-                    format!("`ottla group describe {group}` shows the oldest record that is."),
+                    format!(
+                        "Run `ottla group describe {group}` to see the oldest in-flight record."
+                    ),
                 )
             }
             _ => error.into(),

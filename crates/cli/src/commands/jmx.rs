@@ -1,4 +1,4 @@
-//! `ottla jmx`: Kafka's MBeans as JMX tools see them, over the node's `/jolokia/`.
+//! `ottla jmx`: Kafka's MBeans as JMX tools see them, read from the node's `/jolokia/` endpoint.
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -12,20 +12,20 @@ use crate::terminal::Terminal;
 /// Commands of `ottla jmx`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum JmxCommand {
-    /// Shows the attributes of an MBean, or of all that match a pattern
+    /// Show the attributes of an MBean, or of all MBeans that match a pattern
     Read {
         /// Object name, such as kafka.server:type=ReplicaManager,name=LeaderCount; may contain * and ?
         #[arg(value_name = "MBEAN")]
         bean: String,
 
-        /// One attribute, such as Count; all attributes if left out
+        /// Attribute name, such as Count; defaults to all attributes
         #[arg(value_name = "ATTRIBUTE")]
         attribute: Option<String>,
 
         #[command(flatten)]
         http: HttpArgs,
     },
-    /// Lists the object names that match a pattern
+    /// List the object names that match a pattern
     Search {
         /// Pattern, for example kafka.server:type=BrokerTopicMetrics,*
         #[arg(value_name = "PATTERN", default_value = "*:*")]
@@ -34,11 +34,11 @@ pub(crate) enum JmxCommand {
         #[command(flatten)]
         http: HttpArgs,
     },
-    /// Lists all MBeans with their attributes
+    /// List all MBeans and their attributes
     List(ListArgs),
 }
 
-/// The node to ask.
+/// Arguments of `ottla jmx list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
@@ -55,7 +55,7 @@ impl Render for Read {
     }
 }
 
-/// Writes a line for each value, with its path in front.
+/// Writes one line per value, prefixed with its path.
 fn write(text: &mut Text, path: &str, value: &Value) {
     let below =
         |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path} {name}") };
@@ -80,7 +80,7 @@ pub(crate) async fn run(command: JmxCommand, terminal: Terminal) -> Result<Exit,
     };
     let answer = http.ask("/jolokia/", Some(request.to_string())).await?;
     let mut answer: Value = serde_json::from_slice(&answer).map_err(|error| {
-        Failure::new(Exit::Failed, format!("invalid answer from /jolokia/: {error}"))
+        Failure::new(Exit::Failed, format!("invalid response from /jolokia/: {error}"))
     })?;
     match answer.get("status").and_then(Value::as_u64) {
         Some(200) => {
@@ -88,9 +88,14 @@ pub(crate) async fn run(command: JmxCommand, terminal: Terminal) -> Result<Exit,
             Ok(Exit::Ok)
         }
         status => {
-            let said = answer.get("error").and_then(Value::as_str).unwrap_or("refused").to_owned();
+            let said = answer
+                .get("error")
+                .and_then(Value::as_str)
+                .unwrap_or("request rejected")
+                .to_owned();
             let exit = if status == Some(404) { Exit::NotFound } else { Exit::Failed };
-            Err(Failure::new(exit, said).with_hint("`ottla jmx search` shows all object names."))
+            Err(Failure::new(exit, said)
+                .with_hint("Run `ottla jmx search` to list all object names."))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `ottla link-tools`: links with the names of Kafka's tools to this binary.
+//! `ottla link-tools`: creates symlinks to this binary, named after Kafka's tools.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -16,9 +16,9 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla link-tools`.
 #[derive(Debug, Args)]
 pub(crate) struct LinkArgs {
-    /// The directory for the links; created if missing
+    /// Directory for the links; created if missing
     directory: PathBuf,
-    /// Shows what would be done, and changes nothing
+    /// Show the links without creating them
     #[arg(long)]
     dry_run: bool,
 }
@@ -48,14 +48,14 @@ pub(crate) fn run(args: &LinkArgs, terminal: Terminal) -> Result<Exit, Failure> 
     let mut links = Vec::new();
     for name in Tool::names() {
         let path = args.directory.join(format!("{name}.sh"));
-        // All names are checked before the first link is created, so that an error leaves nothing half done.
+        // Check all names before creating any link, so that a conflict leaves no partial result.
         let outcome = match look(&path, &target)? {
             Found::OurLink => "is there",
             Found::Nothing if args.dry_run => "would make",
             Found::Nothing => "made",
             Found::Other => {
                 let what = format!(
-                    "{} exists already and is not a link to {}",
+                    "{} already exists and is not a link to {}",
                     path.display(),
                     target.display()
                 );

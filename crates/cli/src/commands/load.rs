@@ -1,4 +1,4 @@
-//! `ottla load`: runs scenarios, and is Kafka's three tools that measure.
+//! `ottla load`: runs load scenarios, and provides equivalents of Kafka's three performance tools.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -18,69 +18,69 @@ use crate::terminal::Terminal;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LoadCommand {
-    /// Runs the scenarios of a file, checks the log, and reports as k6 does
+    /// Run the scenarios in a file, verify the log, and print a k6-style report
     #[command(after_help = RUN_HELP)]
     Run(Box<RunArgs>),
-    /// kafka-producer-perf-test, with its flags and its lines
+    /// Run kafka-producer-perf-test, with the same flags and output
     Producer(ToolArgs),
-    /// kafka-consumer-perf-test, with its flags and its lines
+    /// Run kafka-consumer-perf-test, with the same flags and output
     Consumer(ToolArgs),
-    /// kafka-e2e-latency, with its flags and its lines
+    /// Run kafka-e2e-latency, with the same flags and output
     E2e(ToolArgs),
 }
 
 const RUN_HELP: &str = "\
-A first file:
+Example file:
   setup: {topics: {orders: {partitions: 6}}}
   scenarios:
     orders: {action: e2e, topic: orders, rate: 1000, duration: 30s}
   thresholds:
     kafka_e2e_latency: [p(99)<200]
 
-Exit codes are k6's: 99 a threshold is crossed, 100 and 101 setup or teardown took too long, 104 the file is wrong, 105 \
-interrupted, 107 something else has failed.";
+Exit codes, as in k6: 99 threshold crossed, 100 setup timed out, 101 teardown timed out, 104 invalid file, 105 interrupted, 107 other failure.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Scenarios in YAML or TOML
+    /// Scenario file, in YAML or TOML
     #[arg(
         value_name = "FILE",
         required_unless_present = "omb_workload",
         conflicts_with = "omb_workload"
     )]
     file: Option<PathBuf>,
-    /// json=FILE, csv=FILE, html=FILE, omb=FILE, prometheus=:PORT, prometheus-rw=URL or otlp=URL; may be given several times
+    /// Metrics output: json=FILE, csv=FILE, html=FILE, omb=FILE, prometheus=:PORT, prometheus-rw=URL or otlp=URL
+    /// (repeatable)
     #[arg(long, value_name = "KIND=TARGET")]
     out: Vec<String>,
-    /// Also writes the summary as JSON to this file
+    /// Also write the summary to this file as JSON
     #[arg(long, value_name = "FILE")]
     summary_export: Option<String>,
-    /// Adds a tag to all samples; may be given several times
+    /// Add a tag to all samples (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = tag)]
     tag: Vec<(String, String)>,
-    /// The part of the load that this machine makes, such as 0:1/3
+    /// Portion of the load that this machine generates, such as 0:1/3
     #[arg(long, value_name = "FROM:TO")]
     execution_segment: Option<Segment>,
-    /// Where `ottla dev --nodes N` takes orders for faults; it prints the address
+    /// Fault injection address, as printed by `ottla dev --nodes N`
     #[arg(long, value_name = "HOST:PORT")]
     faults: Option<String>,
-    /// A workload of the OpenMessaging Benchmark, instead of FILE
+    /// OpenMessaging Benchmark workload to run instead of FILE
     #[arg(long, value_name = "FILE", requires = "omb_driver")]
     omb_workload: Option<PathBuf>,
-    /// Its driver file
+    /// OpenMessaging Benchmark driver file
     #[arg(long, value_name = "FILE", requires = "omb_workload")]
     omb_driver: Option<PathBuf>,
-    /// Outputs also get metrics under the names of xk6-kafka
+    /// Also emit metrics under their xk6-kafka names
     #[arg(long)]
     xk6_names: bool,
-    /// Only reads the file and says what would run
+    /// Parse the file and show the scenarios without running them
     #[arg(long)]
     dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ToolArgs {
-    /// The flags of Kafka's tool; --help lists them
+    /// Flags for the Kafka tool; use --help to list them
     #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }
@@ -88,10 +88,10 @@ pub(crate) struct ToolArgs {
 fn tag(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=')
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .ok_or("a tag is NAME=VALUE")
+        .ok_or("expected NAME=VALUE")
 }
 
-/// Keeps the parser from taking flags of Kafka's tools, such as `--timeout`, for those that all commands have.
+/// Inserts `--` so that flags of Kafka's tools, such as `--timeout`, are not parsed as global options.
 pub(crate) fn shield_flags_of_tools(arguments: &mut Vec<OsString>) {
     let is_tool = |word: &OsString| ["producer", "consumer", "e2e"].iter().any(|tool| word == tool);
     if matches!(&arguments[..], [_, load, tool, ..] if load == "load" && is_tool(tool)) {
@@ -154,12 +154,12 @@ async fn scenarios(
     (options.segment, options.faults) = (args.execution_segment.unwrap_or_default(), args.faults);
     options.xk6_names = args.xk6_names;
     let is_stdout_taken = options.outputs.iter().any(Output::is_stdout);
-    terminal.say(format!("Load on {}:", connection.brokers));
+    terminal.say(format!("Running load against {}:", connection.brokers));
     plan.describe().for_each(|(name, about)| terminal.say(format!("  * {name}: {about}")));
     if args.dry_run {
         return Ok(Exit::Ok);
     }
-    // Every client has connections of its own.
+    // Every client opens its own connections.
     let _ = ottla_sys::raise_open_files_max();
     let (mut signals, (interrupt, interrupted)) =
         (Signals::new()?, tokio::sync::oneshot::channel());
@@ -172,7 +172,9 @@ async fn scenarios(
     };
     let twice = async {
         signals.next().await;
-        terminal.say("Ending the load and checking the log; a second Ctrl-C ends at once.");
+        terminal.say(
+            "Stopping the load and verifying the log; press Ctrl-C again to exit immediately.",
+        );
         let _ = interrupt.send(());
         signals.next().await
     };
@@ -201,10 +203,7 @@ fn report(summary: &Summary, is_stdout_taken: bool, terminal: Terminal) -> Resul
         }
         Ending::Interrupted => Ok(Exit::LoadInterrupted),
         Ending::TeardownTimeout => Ok(Exit::TeardownTimeout),
-        _ => Err(Failure::new(
-            Exit::LoadFailed,
-            "a part of the run has failed; the last warnings say which",
-        )),
+        _ => Err(Failure::new(Exit::LoadFailed, "part of the run failed; see the warnings above")),
     }
 }
 
@@ -231,7 +230,7 @@ impl Render for Results {
     }
 }
 
-/// A bar for each scenario on a terminal, and a line now and then in a log.
+/// Shows progress: one bar per scenario on a terminal, otherwise a periodic log line.
 struct Display {
     terminal: Terminal,
     all: MultiProgress,
@@ -258,7 +257,7 @@ impl Display {
                     ))
                 });
             }
-            Event::Checking(_, 0) => self.all.suspend(|| self.terminal.say("Checking the log.")),
+            Event::Checking(_, 0) => self.all.suspend(|| self.terminal.say("Verifying the log.")),
             Event::Checking(read, sent) if self.terminal.shows_progress() => {
                 let bar =
                     || {
@@ -284,7 +283,7 @@ impl Display {
             #[allow(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
-                reason = "a part is from 0 to 1"
+                reason = "the fraction is between 0 and 1"
             )]
             bar.set_position((scenario.part * 1000.0) as u64);
         }

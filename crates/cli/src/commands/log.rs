@@ -1,4 +1,4 @@
-//! `ottla log`: reads and repairs the files of partitions without a broker. This module has `dump`.
+//! `ottla log`: inspects and repairs partition files without a broker. This module implements `dump`.
 
 mod offline;
 mod repair;
@@ -25,36 +25,37 @@ use crate::terminal::Terminal;
 /// Commands of `ottla log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Prints batches of .log files, entries of .index, .timeindex and .txnindex files, and checks them
+    /// Print and check the batches in .log files and the entries in .index, .timeindex and .txnindex files
     Dump(DumpArgs),
-    /// Checks every batch of partitions, and their indexes and snapshots against them; changes nothing
+    /// Verify all batches of partitions, and check indexes and snapshots against them; makes no changes
     Verify(verify::VerifyArgs),
-    /// Repairs a partition of a stopped node, as the next start after a crash would
+    /// Repair a partition of a stopped node, as log recovery after a crash would
     ///
-    /// An incomplete batch at the end is cut off, and its bytes are kept in a .quarantine file; indexes and producer
-    /// snapshots are rebuilt. Damage with records after it is left as it is: another replica may have the records.
+    /// An incomplete batch at the end is truncated and saved in a .quarantine file; indexes and producer snapshots are
+    /// rebuilt. Corruption that is followed by more records is left untouched, because another replica may have the
+    /// records.
     Repair(repair::RepairArgs),
-    /// The indexes of a partition
+    /// Manage a partition's indexes
     #[command(subcommand)]
     Index(IndexCommand),
-    /// Compacts a partition of a stopped node: keeps only the newest record of each key
+    /// Compact a partition of a stopped node, keeping only the latest record for each key
     Compact(repair::CompactArgs),
 }
 
 /// Commands of `ottla log index`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum IndexCommand {
-    /// Rebuilds all indexes of a partition of a stopped node from its batches
+    /// Rebuild all indexes of a stopped node's partition from its batches
     Rebuild(repair::RebuildArgs),
 }
 
 /// Arguments of `ottla log dump`.
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
-    /// The files, or directories of partitions
+    /// Files or partition directories
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Also prints the records of each batch
+    /// Also print the records in each batch
     #[arg(short, long)]
     records: bool,
 }
@@ -91,7 +92,7 @@ fn dump_all(args: &DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     Ok(partly(terminal, files.len(), failures))
 }
 
-/// The file itself, or the files in a directory that can be dumped.
+/// Returns `path` if it is a file, or else the dumpable files in that directory.
 pub(super) fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -165,7 +166,7 @@ impl Render for DumpedFile {
             });
         }
         if let Some(damage) = &self.damage {
-            text.line(format!("  DAMAGED: {damage}"));
+            text.line(format!("  CORRUPT: {damage}"));
         }
     }
 }
@@ -251,8 +252,8 @@ fn dump(path: &Path, records: bool) -> Result<DumpedFile, Failure> {
     Ok(file)
 }
 
-/// Calls `each` with every batch of a file, its position, and whether its checksum is right. Returns
-/// a description of the first damage.
+/// Calls `each` with the position of every batch in a file, the batch, and whether its checksum is valid. Returns a
+/// description of the first corruption.
 pub(super) fn walk(
     path: &Path,
     each: impl FnMut(u64, &Batch, bool),
@@ -349,7 +350,7 @@ mod tests {
         std::fs::write(&path, data).unwrap();
         let mut text = Text::default();
         dump(&path, true).unwrap().text(&mut text);
-        // The folder and the size of compressed data may differ.
+        // The directory varies between runs, so mask it. The compressed size may vary too.
         text.into_string().replace(&folder.path().display().to_string(), "DIR")
     }
 
@@ -375,13 +376,13 @@ mod tests {
     fn damage_is_found_and_reserved_room_is_none() {
         let whole = segment();
         let with_room = [whole.clone(), vec![0; 100]].concat();
-        assert!(!shown("0.log", &with_room).contains("DAMAGED"));
+        assert!(!shown("0.log", &with_room).contains("CORRUPT"));
         let cut = shown("0.log", &whole[..whole.len() - 1]);
-        assert!(cut.contains("bytes that are not a whole batch"), "{cut}");
+        assert!(cut.contains("incomplete batch of"), "{cut}");
         let mut flipped = whole;
         flipped[70] ^= 1;
         let flipped = shown("0.log", &flipped);
-        assert!(flipped.contains("BAD CHECKSUM") && flipped.contains("DAMAGED: at 0"), "{flipped}");
+        assert!(flipped.contains("BAD CHECKSUM") && flipped.contains("CORRUPT: at 0"), "{flipped}");
     }
 
     #[test]

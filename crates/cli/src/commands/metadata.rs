@@ -1,4 +1,4 @@
-//! `ottla metadata`: the records of the metadata log and its snapshots, read without a node.
+//! `ottla metadata`: reads the metadata log and its snapshots without a running node.
 
 use std::path::PathBuf;
 
@@ -21,19 +21,19 @@ use crate::terminal::Terminal;
 /// Commands of `ottla metadata`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetadataCommand {
-    /// Prints the metadata records of .log and .checkpoint files
+    /// Print the metadata records in .log and .checkpoint files
     Dump(DumpArgs),
-    /// Prints a hash of the metadata, to compare nodes
+    /// Print a hash of the metadata, for comparing nodes
     Hash(HashArgs),
 }
 
 /// Arguments of `ottla metadata dump`.
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
-    /// The files, the directory __cluster_metadata-0, or the log directory that has it
+    /// Files, the __cluster_metadata-0 directory, or the log directory that contains it
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Only records whose type contains this text, in upper or lower case
+    /// Only print records whose type contains this text (case-insensitive)
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
 }
@@ -64,7 +64,7 @@ impl Render for Dumped {
             text.line(format!("  {:>6} {}{version}{data}", row.offset, row.kind));
         }
         if let Some(damage) = &self.damage {
-            text.line(format!("  DAMAGED: {damage}"));
+            text.line(format!("  CORRUPT: {damage}"));
         }
     }
 }
@@ -90,7 +90,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
         files.extend(found.into_iter().filter(of_metadata));
     }
     if files.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "found no .log or .checkpoint file"));
+        return Err(Failure::new(Exit::NotFound, "no .log or .checkpoint files found"));
     }
     let mut failures = Vec::new();
     let only = args.only.map(|text| text.to_lowercase());
@@ -165,7 +165,7 @@ fn rows(batch: &Batch, rows: &mut Vec<Row>) {
 
 static RECORDS: Table = Table::new(ottla_metadata::SCHEMA);
 
-/// A record, and its fields as JSON.
+/// Decodes a record, and also returns its fields as JSON.
 fn read(value: Bytes) -> Result<(Record, Value), DecodeError> {
     let record = Record::decode(value.clone())?;
     let mut reader = Reader::new(value);

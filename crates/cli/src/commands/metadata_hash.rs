@@ -1,7 +1,7 @@
-//! `ottla metadata hash`: a hash of the metadata in a directory, read without a node.
+//! `ottla metadata hash`: hashes the metadata in a directory without a running node.
 //!
-//! Nodes with the same hash at the same offset have the same metadata, whether they read them from the log or from a
-//! snapshot. A running node shows the hash of its published metadata as a metric.
+//! Nodes with the same hash at the same offset have the same metadata, whether they loaded it from the log or from a
+//! snapshot. A running node exposes the hash of its published metadata as a metric.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla metadata hash`.
 #[derive(Debug, Args)]
 pub(crate) struct HashArgs {
-    /// The directory __cluster_metadata-0, or the log directory that has it
+    /// The __cluster_metadata-0 directory, or the log directory that contains it
     directory: PathBuf,
-    /// Only records below this offset, which must be the end of a batch
+    /// Only hash records below this offset, which must be a batch boundary
     #[arg(long, value_name = "OFFSET")]
     offset: Option<u64>,
 }
@@ -28,7 +28,7 @@ pub(crate) struct HashArgs {
 #[derive(Serialize)]
 struct Hashed {
     hash: String,
-    /// The same number as the metric `ottla_metadata_hash`.
+    /// The value of the `ottla_metadata_hash` metric for this metadata.
     metric: u32,
     end_offset: u64,
     epoch: u32,
@@ -55,7 +55,8 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
     });
     let image = read?.image;
     if let Some(limit) = limit.filter(|limit| image.end() != *limit) {
-        let text = format!("no batch ends at offset {limit}; one ends at {}", image.end());
+        let text =
+            format!("offset {limit} is not a batch boundary; a batch ends at {}", image.end());
         return Err(Failure::new(Exit::NotFound, text));
     }
     let hash = image.hash();

@@ -15,29 +15,29 @@ use crate::terminal::Terminal;
 /// Commands of `ottla metrics`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// Lists metrics with their kind and meaning
+    /// List metrics with their type and description
     List(Chosen),
-    /// Shows current values
+    /// Show current values
     Get(Chosen),
-    /// Shows values repeatedly, with their change per second; Ctrl-C ends it
+    /// Show values and per-second rates repeatedly, until Ctrl-C
     Watch {
         #[command(flatten)]
         chosen: Chosen,
 
-        /// Seconds between two readings
+        /// Seconds between samples
         #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
         interval: u64,
 
-        /// Number of readings; unlimited if left out
+        /// Number of samples; unlimited by default
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
 }
 
-/// The node to ask, and which of its metrics.
+/// Selects a node and a subset of its metrics.
 #[derive(Debug, Args)]
 pub(crate) struct Chosen {
-    /// Parts of names and labels, such as consumergroup_lag or topic="orders"; a series must contain all of them
+    /// Substrings of names or labels, such as consumergroup_lag or topic="orders"; a series must contain all of them
     #[arg(value_name = "PART")]
     parts: Vec<String>,
 
@@ -65,7 +65,7 @@ impl TableRow for Family {
 struct Series {
     series: String,
     value: f64,
-    /// Change per second since the last reading.
+    /// Change per second since the previous sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     per_second: Option<f64>,
 }
@@ -123,8 +123,8 @@ impl Chosen {
 
 fn found<T>(all: Vec<T>, parts: &[String]) -> Result<Vec<T>, Failure> {
     if all.is_empty() {
-        let message = format!("no metric contains {}", parts.join(" and "));
-        let hint = "`ottla metrics list` shows all names.";
+        let message = format!("no metric matches {}", parts.join(" and "));
+        let hint = "Run `ottla metrics list` to see all metric names.";
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
     }
     Ok(all)

@@ -1,4 +1,4 @@
-//! The commands, one module each: arguments, implementation, and the format of the result.
+//! The commands, one module each, with arguments, implementation and output format.
 
 pub(crate) mod acl;
 pub(crate) mod broker;
@@ -36,7 +36,7 @@ pub(crate) mod version;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
-/// Reports the failures of an operation on several resources, and returns the exit code of the whole.
+/// Reports the failures of an operation on `asked` resources, and returns the overall exit code.
 pub(crate) fn partly(terminal: Terminal, asked: usize, failures: Vec<Failure>) -> Exit {
     for failure in &failures {
         terminal.fail(failure);

@@ -1,6 +1,6 @@
-//! Moving partitions: planning where replicas go, starting the moves, and waiting for them.
+//! Partition reassignment: planning replica placement, starting reassignments, and waiting for them.
 //!
-//! The client plans the moves from the cluster's metadata; the controller only validates them.
+//! The client plans reassignments from the cluster metadata; the controller only validates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,13 +19,12 @@ use crate::terminal::Terminal;
 
 /// Maximum number of partitions in one reassignment request.
 const REQUEST_MAX: usize = 1_000;
-/// Interval between two requests for the state of ongoing moves.
+/// Interval at which ongoing reassignments are polled.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long a broker's metadata may lag behind the controller's when a move has ended.
+/// How long a broker's metadata may lag behind the controller's after a reassignment completes.
 const LAG: Duration = Duration::from_secs(5);
 
-/// Chooses brokers: another rack than the other replicas' if there is one, then the broker with the fewest
-/// replicas.
+/// Chooses brokers for replicas, preferring a rack without another replica, then the broker with the fewest replicas.
 #[derive(Debug)]
 pub(super) struct Planner {
     brokers: BTreeMap<NodeId, Load>,
@@ -38,7 +37,7 @@ struct Load {
 }
 
 impl Planner {
-    /// Counts what each live broker holds.
+    /// Counts the replicas on each live broker.
     pub(super) fn new(metadata: &ClusterMetadata) -> Self {
         let load = |rack: &Option<String>| Load { rack: rack.clone(), replicas: 0 };
         let mut brokers: BTreeMap<NodeId, Load> =
@@ -52,21 +51,21 @@ impl Planner {
         Self { brokers }
     }
 
-    /// The replicas with `leaving` replaced by another broker; `None` if there is no other.
+    /// Returns `replicas` with `leaving` replaced by another broker, or `None` if no broker is available.
     pub(super) fn without(&mut self, replicas: &[NodeId], leaving: NodeId) -> Option<Vec<NodeId>> {
         let chosen = self.choose(replicas, Some(leaving))?;
         let place = |id: &NodeId| if *id == leaving { chosen } else { *id };
         Some(replicas.iter().map(place).collect())
     }
 
-    /// Grows or shrinks the replicas to this number; `None` if there are too few brokers. The first replica stays.
+    /// Grows or shrinks `replicas` to `factor`, keeping the first replica. Returns `None` if there are too few brokers.
     pub(super) fn resized(&mut self, replicas: &[NodeId], factor: usize) -> Option<Vec<NodeId>> {
         let mut replicas = replicas.to_vec();
         while replicas.len() < factor {
             replicas.push(self.choose(&replicas, None)?);
         }
         while factor.max(1) < replicas.len() {
-            // Replicas on brokers that are down go first, then that of the broker with the most replicas.
+            // Remove replicas on brokers that are down first, then the replica on the broker with the most replicas.
             let load = |id: &NodeId| self.brokers.get(id).map_or(usize::MAX, |load| load.replicas);
             let (at, id) =
                 replicas.iter().copied().enumerate().skip(1).max_by_key(|(_, id)| load(id))?;
@@ -95,7 +94,7 @@ impl Planner {
     }
 }
 
-/// A partition and its new replicas.
+/// A partition with its current and target replicas.
 #[derive(Clone, Debug)]
 pub(super) struct Move {
     pub(super) partition: TopicPartition,
@@ -103,14 +102,14 @@ pub(super) struct Move {
     pub(super) to: Vec<NodeId>,
 }
 
-/// How far moves are carried out.
+/// How far to execute the reassignments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// Only shown: `--dry-run`.
+    /// Only print the plan: `--dry-run`.
     Planned,
-    /// Started, not waited for: `--no-wait`.
+    /// Start without waiting: `--no-wait`.
     Begun,
-    /// Started, and waited for.
+    /// Start and wait for completion.
     Done,
 }
 
@@ -137,7 +136,7 @@ impl TableRow for Row {
     }
 }
 
-/// Like [`carry_out`], with a limit in bytes per second on each broker.
+/// Like [`carry_out`], with an optional replication throttle in bytes per second per broker.
 pub(super) async fn carry_out_within(
     limit: Option<u64>,
     admin: &Admin,
@@ -153,11 +152,13 @@ pub(super) async fn carry_out_within(
     let current = admin.list_reassignments(None).await?;
     throttle::limit(admin, &throttle::moves(&current, &to, &from), rate).await?;
     if extent != Extent::Done {
-        terminal.say("The limit stays until you run `ottla partition throttle none`.");
+        terminal
+            .say("The throttle remains in place until you run `ottla partition throttle none`.");
         return carry_out(admin, moves, extent, terminal).await;
     }
     let exit = carry_out(admin, moves, extent, terminal).await?;
-    // The brokers' limits stay while other moves are ongoing: they affect only the throttled replicas of topics.
+    // Keep the broker throttles while other reassignments are ongoing; they only affect replicas that a topic lists as
+    // throttled.
     let topics: BTreeSet<&str> = moves.iter().map(|one| one.partition.topic.as_str()).collect();
     throttle::clear_topics(admin, topics).await?;
     if admin.list_reassignments(None).await?.is_empty() {
@@ -168,7 +169,7 @@ pub(super) async fn carry_out_within(
     Ok(exit)
 }
 
-/// Carries out moves up to the given stage, and prints the outcome of each.
+/// Executes the reassignments as far as `extent` specifies, and prints the outcome of each.
 async fn carry_out(
     admin: &Admin,
     moves: &[Move],
@@ -209,7 +210,7 @@ async fn carry_out(
     Ok(partly(terminal, moves.len(), failures))
 }
 
-/// Waits until all of these moves have ended.
+/// Waits until none of these partitions is being reassigned.
 async fn wait(
     admin: &Admin,
     partitions: &BTreeSet<TopicPartition>,
@@ -217,7 +218,7 @@ async fn wait(
 ) -> Result<(), Failure> {
     let bar = terminal.progress(
         partitions.len() as u64,
-        "{wide_bar} {pos} of {len} partitions moved, {elapsed}; Ctrl-C leaves the rest going",
+        "{wide_bar} {pos} of {len} partitions reassigned, {elapsed}; Ctrl-C only stops waiting",
     );
     let patience = admin.client().options().api_timeout;
     let mut heard = Instant::now();
@@ -232,7 +233,7 @@ async fn wait(
                     return Ok(());
                 }
             }
-            // A broker or controller that restarts is no reason to give up; the moves go on.
+            // Keep waiting through a broker or controller restart; the reassignments continue.
             Err(error) if is_passing(&error) && heard.elapsed() < patience => {}
             Err(error) => return Err(error.into()),
         }
@@ -244,8 +245,8 @@ fn is_passing(error: &ClientError) -> bool {
     error.is_retriable() || error.is_connection()
 }
 
-/// Checks how the moves ended: one is done if the partition has the planned replicas, else another client cancelled or
-/// changed it. The broker's metadata may show the end later than the controller reported it.
+/// Determines the outcome of each reassignment: it is done if the partition has the target replicas; otherwise another
+/// client cancelled or changed it. Retries briefly, because the broker's metadata may lag behind the controller.
 async fn settle(
     admin: &Admin,
     moves: &[Move],
@@ -272,7 +273,7 @@ async fn settle(
     for one in left {
         states.insert(one.partition.clone(), "given up");
         let message = format!(
-            "{} was not moved: another client cancelled or changed the move",
+            "{} was not reassigned: another client cancelled or changed the reassignment",
             one.partition
         );
         failures.push(Failure::new(Exit::Failed, message));
@@ -280,11 +281,11 @@ async fn settle(
     Ok(failures)
 }
 
-/// Prints the number of moves before they start.
+/// Prints the number of reassignments before they start.
 pub(super) fn announce(terminal: Terminal, moves: &[Move]) {
     match moves.len() {
-        0 => terminal.say("Nothing to move."),
-        count => terminal.say(format!("Moving {}.", counted(count, "partition"))),
+        0 => terminal.say("Nothing to reassign."),
+        count => terminal.say(format!("Reassigning {}.", counted(count, "partition"))),
     }
 }
 
@@ -292,7 +293,7 @@ pub(super) fn announce(terminal: Terminal, moves: &[Move]) {
 mod tests {
     use super::*;
 
-    /// Brokers as `id@rack=replicas`.
+    /// Builds a planner from brokers written as `id@rack=replicas`.
     fn planner(text: &str) -> Planner {
         let broker = |word: &str| {
             let (name, replicas) = word.split_once('=').unwrap();
@@ -311,7 +312,11 @@ mod tests {
     fn a_replica_goes_to_the_emptiest_broker_of_a_new_rack() {
         let mut planner = planner("1@a=5 2@b=5 3@b=0 4@c=3 5@c=4");
         assert_eq!(planner.without(&ids(&[1, 2]), NodeId(1)), Some(ids(&[4, 2])));
-        assert_eq!(planner.without(&ids(&[2, 1]), NodeId(1)), Some(ids(&[2, 4])), "4 and 5 equal");
+        assert_eq!(
+            planner.without(&ids(&[2, 1]), NodeId(1)),
+            Some(ids(&[2, 4])),
+            "4 and 5 are tied"
+        );
         assert_eq!(planner.without(&ids(&[2, 1]), NodeId(1)), Some(ids(&[2, 5])));
     }
 

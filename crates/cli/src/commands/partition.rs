@@ -24,25 +24,25 @@ use crate::terminal::Terminal;
 /// Commands of `ottla partition`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PartitionCommand {
-    /// Lists partitions with their leaders, replicas and moves
+    /// List partitions with their leaders, replicas and ongoing reassignments
     List(ListArgs),
-    /// Moves partitions to other brokers, or gives them more or fewer replicas
+    /// Reassign partitions to other brokers, or change their replication factor
     Move(MoveArgs),
-    /// Limits the bandwidth of ongoing moves, or removes all such limits
+    /// Throttle ongoing reassignments, or remove all replication throttles
     Throttle(ThrottleArgs),
-    /// Elects leaders: the preferred replicas, or with --unclean the live replica with the longest log
+    /// Elect the preferred leaders or, with --unclean, the live replica with the longest log
     Elect(ElectArgs),
 }
 
 /// Arguments of `ottla partition list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only these topics
+    /// Only list these topics
     topics: Vec<String>,
-    /// Only partitions without a leader or with replicas that are not in sync
+    /// Only list offline and under-replicated partitions
     #[arg(long)]
     unhealthy: bool,
-    /// Only partitions that are being moved
+    /// Only list partitions that are being reassigned
     #[arg(long)]
     moving: bool,
 }
@@ -51,27 +51,27 @@ pub(crate) struct ListArgs {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true))]
 pub(crate) struct MoveArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Only this partition; may be given several times
+    /// Only reassign this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N")]
     partitions: Vec<u32>,
-    /// Brokers for the replicas; with several partitions the preferred leader rotates through them
+    /// Target brokers; with several partitions, the preferred leader rotates among them
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]
     to: Vec<u32>,
-    /// New number of replicas; the brokers are chosen by rack and by number of replicas
+    /// New replication factor; brokers are chosen by rack and replica count
     #[arg(short, long, value_name = "N", group = "target", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
-    /// Cancels ongoing moves
+    /// Cancel ongoing reassignments
     #[arg(long, group = "target")]
     cancel: bool,
-    /// Bandwidth limit of the moves on each broker, in bytes per second
+    /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES", conflicts_with = "cancel")]
     throttle: Option<u64>,
-    /// Starts the moves without waiting for their end
+    /// Start the reassignments without waiting for them to complete
     #[arg(long)]
     no_wait: bool,
-    /// Shows what would be moved, and changes nothing
+    /// Show the planned reassignments without starting them
     #[arg(long)]
     dry_run: bool,
 }
@@ -79,7 +79,7 @@ pub(crate) struct MoveArgs {
 /// Arguments of `ottla partition throttle`.
 #[derive(Debug, Args)]
 pub(crate) struct ThrottleArgs {
-    /// Limit on each broker in bytes per second, or none
+    /// Throttle in bytes per second per broker, or none to remove it
     #[arg(value_name = "BYTES|none", value_parser = read_limit)]
     limit: Limit,
 }
@@ -94,15 +94,16 @@ fn read_limit(text: &str) -> Result<Limit, std::num::ParseIntError> {
 /// Arguments of `ottla partition elect`.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// The topics; all if left out
+    /// Topic names; defaults to all topics
     topics: Vec<String>,
-    /// Elects the live replica with the longest log, even an empty one, for partitions without a leader; records that it lacks are lost. Kafka's controllers elect the first live replica instead
+    /// For partitions without a leader, elect the live replica with the longest log, even if it is empty; records
+    /// missing from that log are lost. A Kafka controller elects the first live replica instead
     #[arg(long)]
     unclean: bool,
-    /// Does not ask for confirmation before an unclean election
+    /// Do not ask for confirmation before an unclean election
     #[arg(short, long)]
     yes: bool,
-    /// Shows which partitions would get another leader, and changes nothing
+    /// Show which partitions would get a new leader without running the election
     #[arg(long)]
     dry_run: bool,
 }
@@ -196,14 +197,15 @@ fn raw(ids: &[NodeId]) -> Vec<u32> {
     ids.iter().map(|id| id.0).collect()
 }
 
-/// Whether the partition has a leader and all its replicas are in sync, except those that a move adds.
+/// Whether the partition has a leader and all its replicas are in sync, ignoring replicas that a reassignment is
+/// adding.
 pub(super) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassignment>) -> bool {
     let new = moving.map(|moving| moving.adding.as_slice()).unwrap_or_default();
     let in_sync = |id: &NodeId| partition.isr.contains(id) || new.contains(id);
     partition.leader.is_some() && partition.replicas.iter().all(in_sync)
 }
 
-/// Reassignments by partition; empty for brokers that do not support them.
+/// Ongoing reassignments by partition; empty if the broker does not support listing them.
 pub(super) async fn reassignments(
     admin: &Admin,
 ) -> Result<BTreeMap<TopicPartition, Reassignment>, Failure> {
@@ -214,7 +216,7 @@ pub(super) async fn reassignments(
     Ok(moving.into_iter().map(|moving| (moving.partition.clone(), moving)).collect())
 }
 
-/// The topics of these names, or all, by name.
+/// The named topics, or all topics if `names` is empty, sorted by name.
 fn chosen<'m>(
     metadata: &'m ClusterMetadata,
     names: &[String],
@@ -223,7 +225,7 @@ fn chosen<'m>(
     for name in names {
         let found = metadata.topic(name).ok_or_else(|| {
             let all = metadata.topics.iter().map(|topic| topic.name.as_str());
-            let failure = Failure::new(Exit::NotFound, format!("there is no topic {name}"));
+            let failure = Failure::new(Exit::NotFound, format!("topic {name} does not exist"));
             with_name(name, all, failure)
         });
         topics.push(found?);
@@ -235,7 +237,7 @@ fn chosen<'m>(
     Ok(topics)
 }
 
-/// The partitions of the topic that the arguments select.
+/// The partitions selected by the arguments.
 fn asked<'m>(
     metadata: &'m ClusterMetadata,
     args: &MoveArgs,
@@ -268,7 +270,7 @@ async fn move_partitions(
                 planner.resized(&partition.replicas, factor.into()).ok_or_else(|| {
                     let live = metadata.brokers.len();
                     let message =
-                        format!("{factor} replicas need as many live brokers; there are {live}");
+                        format!("replication factor {factor} is larger than the number of live brokers ({live})");
                     Failure::new(Exit::Conflict, message)
                 })?
             }
@@ -304,7 +306,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         .filter(|of| moving.contains_key(of))
         .map(|of| (of, None))
         .collect();
-    let count = counted(given_up.len(), "move");
+    let count = counted(given_up.len(), "reassignment");
     if args.dry_run || given_up.is_empty() {
         terminal.say(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
@@ -314,7 +316,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         failures.extend(result.err().map(Failure::from));
     }
     let done = given_up.len() - failures.len();
-    terminal.say(format!("cancelled {}", counted(done, "move")));
+    terminal.say(format!("cancelled {}", counted(done, "reassignment")));
     Ok(partly(terminal, given_up.len(), failures))
 }
 
@@ -322,8 +324,8 @@ async fn set_limit(admin: &Admin, limit: Limit, terminal: Terminal) -> Result<Ex
     if let Limit(Some(rate)) = limit {
         let moving = admin.list_reassignments(None).await?;
         throttle::limit(admin, &throttle::moves(&moving, &[], &BTreeMap::new()), rate).await?;
-        let count = counted(moving.len(), "move");
-        terminal.say(format!("{count} limited to {rate} bytes per second on each broker"));
+        let count = counted(moving.len(), "reassignment");
+        terminal.say(format!("throttled {count} to {rate} bytes per second per broker"));
         return Ok(Exit::Ok);
     }
     let brokers = admin.describe_cluster().await?.brokers;
@@ -335,7 +337,8 @@ async fn set_limit(admin: &Admin, limit: Limit, terminal: Terminal) -> Result<Ex
             cleared += 1;
         }
     }
-    terminal.say(format!("removed the limits, also from {}", counted(cleared, "topic")));
+    terminal
+        .say(format!("removed the throttles from all brokers and {}", counted(cleared, "topic")));
     Ok(Exit::Ok)
 }
 
@@ -378,8 +381,9 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
     let mut election = Election::Preferred;
     if args.unclean {
         let count = counted(wanted.len(), "partition");
-        let question =
-            format!("Elect any live replica for {count}? Records that it lacks are lost.");
+        let question = format!(
+            "Run an unclean election for {count}? Records missing from the elected replica will be lost."
+        );
         terminal.confirm(args.yes, &question)?;
         election = Election::Unclean;
     }

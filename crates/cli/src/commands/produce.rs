@@ -1,4 +1,4 @@
-//! `ottla produce`: one record for each line of stdin or a file.
+//! `ottla produce`: produces one record per line of stdin or a file.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -31,33 +31,34 @@ use ottla_types::ErrorCode;
 /// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
 pub(crate) struct ProduceArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Reads this file instead of stdin
+    /// Read from this file instead of stdin
     #[arg(short = 'P', long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Sends the whole input as one record instead of one record per line
+    /// Send the entire input as one record instead of one record per line
     #[arg(long, conflicts_with = "key_separator")]
     whole: bool,
-    /// Text between key and value of a line; without it lines have no key
+    /// Separator between key and value on each line; if omitted, lines have no key
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
-    /// Key of every record
+    /// Key for all records
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Sets a header of every record; may be given several times
+    /// Add a header to all records (repeatable)
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = key_value)]
     headers: Vec<(String, String)>,
-    /// Sends to this partition; if left out, the key decides, and records without a key are spread
+    /// Send to this partition; by default, records are partitioned by key, and records without a key are spread across
+    /// partitions
     #[arg(short, long, value_name = "N")]
     partition: Option<u32>,
-    /// Sends an empty value as null (a tombstone)
+    /// Send empty values as null (tombstones)
     #[arg(short = 'Z', long)]
     null: bool,
-    /// Compression of batches
+    /// Compression codec
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: Codec,
-    /// Acknowledgement to wait for: 0 none, 1 of the leader, all of the in-sync replicas
+    /// Required acknowledgements: 0 (none), 1 (leader) or all (in-sync replicas)
     #[arg(long, value_enum, default_value_t)]
     acks: AcksArg,
 }
@@ -115,10 +116,9 @@ pub(crate) async fn run(
         fed = sending.feed(&args, lines, &bar) => Some(fed),
         _ = signals.next() => None,
     };
-    // Records that were read before the end, a bad line or Ctrl-C are still sent; a second Ctrl-C does not wait for
-    // them.
+    // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
-        // A request that starts just before the delivery timeout may take that long again.
+        // A request sent just before the delivery timeout may take another full timeout.
         () = sending.settle_all(patience * 2 + patience / 4) => {
             if matches!(args.acks, AcksArg::Zero) {
                 wait_until_sent(&client, &args.topic).await;
@@ -164,18 +164,18 @@ fn options(args: &ProduceArgs, patience: Duration) -> ProducerOptions {
 
 struct Sending {
     producer: Producer,
-    /// Records that are not acknowledged yet, with their line numbers.
+    /// Unacknowledged records, with their line numbers.
     waiting: VecDeque<(u64, Delivery)>,
-    /// Number of the last line that was read, from 1.
+    /// Number of the last line read, starting at 1.
     line: u64,
-    /// The first record that a broker rejected: its line, and the error.
+    /// Line number and error of the first record that failed.
     lost: Option<(u64, Arc<ClientError>)>,
     unacknowledged: u64,
     done: Produced,
 }
 
 impl Sending {
-    /// Sends each line, and stops at the first that is not a valid record or cannot be sent.
+    /// Sends each line, stopping at the first one that is invalid or cannot be sent.
     async fn feed(
         &mut self,
         args: &ProduceArgs,
@@ -189,7 +189,7 @@ impl Sending {
             let line = line.map_err(|error| {
                 let name = args.file.as_ref().map(|path| path.display().to_string());
                 let name = name.unwrap_or_else(|| "standard input".to_owned());
-                Failure::new(Exit::Failed, format!("{name} cannot be read: {error}"))
+                Failure::new(Exit::Failed, format!("failed to read {name}: {error}"))
             })?;
             let bytes = line.len() as u64;
             let record = record(args, line)?;
@@ -211,7 +211,7 @@ impl Sending {
             if tokio::time::timeout(patience, self.settle_oldest()).await.is_err() {
                 break;
             }
-            // The other records have been tried at least as long, or wait behind this one.
+            // The other records have been retried for at least as long, or are queued behind this one.
             if self.lost.as_ref().is_some_and(|(_, error)| error.is_connection()) {
                 patience = Duration::ZERO;
             }
@@ -228,7 +228,7 @@ impl Sending {
         self.note(line, fate);
     }
 
-    /// Takes the acknowledgements that have arrived, in the order of the lines.
+    /// Collects the acknowledgements that have already arrived, in line order.
     fn settle_answered(&mut self) {
         while let Some((line, oldest)) = self.waiting.front_mut() {
             let (line, fate) = (*line, oldest.try_recv());
@@ -255,23 +255,24 @@ impl Sending {
         counted(self.done.records, "record")
     }
 
-    /// The error if some records did not arrive: the first failed line, the reason, and how many records arrived.
+    /// The error to report if not all records were delivered: the first failed line, the cause, and the number of
+    /// records delivered.
     fn failure(&self, whole: bool, fed: Result<(), Failure>) -> Option<Failure> {
         let (line, mut failure) = match (&self.lost, fed) {
             (Some((line, error)), _) => (*line, lost(error, &self.done.topic)),
             (None, Err(failure)) => (self.line, failure),
             (None, Ok(())) if self.unacknowledged == 0 => return None,
             (None, Ok(())) => {
-                (self.line, Failure::new(Exit::Connection, "not every record was acknowledged"))
+                (self.line, Failure::new(Exit::Connection, "some records were not acknowledged"))
             }
         };
-        // A connection or read error at the first line has nothing to do with the line, so it is not named.
+        // A connection or read error on the first line is unrelated to that line, so omit the line number.
         let begun = 1 < line || self.lost.is_some() || failure.exit == Exit::Usage;
         if begun && !whole {
             failure.message = format!("line {line}: {}", failure.message);
         }
         if begun {
-            failure.message = format!("{}; {} arrived", failure.message, self.arrived());
+            failure.message = format!("{}; {} delivered", failure.message, self.arrived());
         }
         if 1 < self.unacknowledged {
             let count = self.unacknowledged;
@@ -293,9 +294,9 @@ fn lost(error: &ClientError, topic: &str) -> Failure {
         false if error.code().map(of_code) == Some(Exit::Denied) => Exit::Denied,
         false => Exit::Failed,
     };
-    // A producer id is denied to a principal that may write to no topic at all.
+    // InitProducerId fails with this code if the principal may not write to any topic.
     if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
-        let hint = format!("`ottla acl grant USER write --topic {topic}` allows it.");
+        let hint = format!("Grant access with `ottla acl grant USER write --topic {topic}`.");
         return Failure::new(exit, format!("not authorized to write to topic {topic}"))
             .with_hint(hint);
     }
@@ -304,12 +305,12 @@ fn lost(error: &ClientError, topic: &str) -> Failure {
     failure
 }
 
-/// The outcome of a record.
+/// The delivery result of a record.
 type Fate = Result<Acknowledged, Arc<ClientError>>;
 
 type Lines = tokio::sync::mpsc::Receiver<std::io::Result<Vec<u8>>>;
 
-/// Reads on a separate thread, since reading from a terminal blocks until the user types.
+/// Opens the input and reads it on a separate thread, since reading from a terminal blocks.
 fn open(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), Failure> {
     let mut bar = ProgressBar::hidden();
     let input: Box<dyn Read + Send> = match &args.file {
@@ -331,7 +332,7 @@ fn open(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), 
             let mut all = Vec::new();
             let read = input.read_to_end(&mut all);
             if !matches!(read, Ok(0)) {
-                // The receiver is gone after a failure.
+                // The receiver is dropped after a failure.
                 let _ = sender.blocking_send(read.map(|_| all));
             }
             return;
@@ -341,8 +342,8 @@ fn open(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), 
     Ok((lines, bar))
 }
 
-/// Passes each line to `taken`, until an error or until `taken` returns false. A byte-order mark is skipped, and text
-/// with the mark of UTF-16 is converted to UTF-8.
+/// Passes each line to `taken` until an error occurs or `taken` returns false. Skips a UTF-8 byte order mark, and
+/// converts input with a UTF-16 byte order mark to UTF-8.
 fn each_line(mut input: impl BufRead, mut taken: impl FnMut(std::io::Result<Vec<u8>>) -> bool) {
     let mut is_first = true;
     loop {
@@ -400,7 +401,7 @@ fn record(args: &ProduceArgs, line: Vec<u8>) -> Result<OutgoingRecord, Failure> 
         Some(separator) => {
             let Some(at) = find(&line, separator.as_bytes()) else {
                 let text = String::from_utf8_lossy(&line).into_owned();
-                let message = format!("no key separator {separator:?} in the line {text:?}");
+                let message = format!("key separator {separator:?} not found in line {text:?}");
                 return Err(Failure::usage(message));
             };
             (Some(line.slice(..at)), line.slice(at + separator.len()..))
@@ -462,7 +463,7 @@ mod tests {
         assert_eq!(shown("x t -K =>", "k=>v"), "k v");
         assert_eq!(shown("x t -K : -Z", "k:"), "k null");
         assert_eq!(shown("x t -K :", "k:"), "k ");
-        assert_eq!(shown("x t -K :", "kv"), "no key separator \":\" in the line \"kv\"");
+        assert_eq!(shown("x t -K :", "kv"), "key separator \":\" not found in line \"kv\"");
     }
 
     #[test]

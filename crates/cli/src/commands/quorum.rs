@@ -1,4 +1,4 @@
-//! `ottla quorum`: voters and observers of the metadata log, and how far each has replicated it.
+//! `ottla quorum`: the voters and observers of the metadata quorum, and their replication progress.
 
 use std::path::PathBuf;
 
@@ -18,22 +18,22 @@ use crate::terminal::Terminal;
 /// Commands of `ottla quorum`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuorumCommand {
-    /// Shows the leader, the voters and the observers
+    /// Show the leader, voters and observers
     Describe,
-    /// Adds a running controller as a voter, after it has caught up
+    /// Add a running controller as a voter once it has caught up
     Add(AddArgs),
-    /// Removes a voter; the controller continues as an observer
+    /// Remove a voter; the controller continues as an observer
     Remove(RemoveArgs),
 }
 
 /// Arguments of `ottla quorum add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// The controller's server.properties on this machine, for its node id, directory and listeners
+    /// Local path to the controller's server.properties, which provides its node ID, directory and listeners
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Shows what would be done, and changes nothing
+    /// Show the voter without adding it
     #[arg(long)]
     dry_run: bool,
 }
@@ -41,15 +41,15 @@ pub(crate) struct AddArgs {
 /// Arguments of `ottla quorum remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
-    /// Node id of the controller
+    /// Node ID of the controller
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u32).range(0..=0x7fff_ffff))]
     id: u32,
 
-    /// Id of its metadata directory; only needed if several voters have this node id
+    /// Metadata directory ID; only needed if several voters have this node ID
     #[arg(long, value_name = "ID")]
     directory: Option<Uuid>,
 
-    /// Shows what would be done, and changes nothing
+    /// Show the voter without removing it
     #[arg(long)]
     dry_run: bool,
 }
@@ -147,7 +147,7 @@ async fn add(
 ) -> Result<Exit, Failure> {
     let file = ControllerFile::read(&args.file).map_err(|why| {
         Failure::new(Exit::Usage, format!("{}: {why}", args.file.display()))
-            .with_hint("Name the server.properties of the controller to add.")
+            .with_hint("Specify the server.properties of the controller to add.")
     })?;
     if !args.dry_run {
         let added = admin(connection)?.add_voter(file.id, file.directory, &file.endpoints).await;
@@ -175,7 +175,7 @@ async fn remove(
     let Some(directory) = directory else {
         let text = format!("controller {} is not a voter", args.id);
         return Err(Failure::new(Exit::NotFound, text)
-            .with_hint("`ottla quorum describe` lists the voters."));
+            .with_hint("Run `ottla quorum describe` to list the voters."));
     };
     if !args.dry_run {
         admin.remove_voter(NodeId(args.id), directory).await?;

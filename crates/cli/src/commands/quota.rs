@@ -1,4 +1,4 @@
-//! `ottla quota`: client quotas, and how much of them clients use.
+//! `ottla quota`: client quotas and their usage.
 
 use clap::{Args, Subcommand};
 use ottla_client::QuotaType;
@@ -12,7 +12,7 @@ use crate::output::TableRow;
 use crate::suggest::with_name;
 use crate::terminal::Terminal;
 
-/// What can be limited.
+/// The quota keys.
 const KEYS: [&str; 5] = [
     "producer_byte_rate",
     "consumer_byte_rate",
@@ -24,11 +24,11 @@ const KEYS: [&str; 5] = [
 /// Commands of `ottla quota`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Lists all quotas
+    /// List all quotas
     List,
-    /// Sets and removes quotas of a user, a client id, a client id of a user, or an address
+    /// Set or delete quotas for a user, a client ID, a user and client ID, or an IP address
     Alter(AlterArgs),
-    /// Shows how much of their quotas clients use on a node, and for how long they were throttled
+    /// Show quota usage and throttle time of the clients on a node
     Top {
         #[command(flatten)]
         http: HttpArgs,
@@ -38,35 +38,35 @@ pub(crate) enum QuotaCommand {
 /// Arguments of `ottla quota alter`.
 #[derive(Debug, Args)]
 pub(crate) struct AlterArgs {
-    /// The user
+    /// User name
     #[arg(long, value_name = "NAME", conflicts_with = "user_defaults")]
     user: Option<String>,
-    /// All users without a quota of their own
+    /// Default for users without their own quota
     #[arg(long)]
     user_defaults: bool,
-    /// The client id
+    /// Client ID
     #[arg(long, value_name = "NAME", conflicts_with = "client_defaults")]
     client: Option<String>,
-    /// All client ids without a quota of their own
+    /// Default for client IDs without their own quota
     #[arg(long)]
     client_defaults: bool,
-    /// The address
+    /// IP address
     #[arg(long, value_name = "ADDRESS", conflicts_with = "ip_defaults")]
     ip: Option<String>,
-    /// All addresses without a quota of their own
+    /// Default for IP addresses without their own quota
     #[arg(long)]
     ip_defaults: bool,
-    /// Sets a quota: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, or
-    /// connection_creation_rate of addresses; may be given several times
+    /// Set a quota: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or, for IP
+    /// addresses, connection_creation_rate (repeatable)
     #[arg(short, long, value_name = "KEY=NUMBER", value_parser = quota)]
     set: Vec<(String, f64)>,
-    /// Removes a quota; may be given several times
+    /// Delete a quota (repeatable)
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
 }
 
 impl AlterArgs {
-    /// The entity that the quotas are for; without a name it is the default entity.
+    /// The quota entity; a component without a name is the default entity of its type.
     fn entity(&self) -> Vec<(QuotaType, Option<&str>)> {
         let all = [
             (QuotaType::User, &self.user, self.user_defaults),
@@ -84,18 +84,18 @@ fn quota(text: &str) -> Result<(String, f64), String> {
     Ok((key, value))
 }
 
-/// A quota that is set.
+/// A configured quota.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Set {
-    /// The entity that it is for, in words.
+    /// A human-readable description of the entity.
     entity: String,
     quota: String,
     limit: f64,
 }
 
 impl TableRow for Set {
-    const HEADER: &'static [&'static str] = &["whose", "quota", "a second"];
+    const HEADER: &'static [&'static str] = &["whose", "quota", "limit"];
 
     fn cells(&self) -> Vec<String> {
         let Self { entity, quota, limit } = self;
@@ -103,7 +103,7 @@ impl TableRow for Set {
     }
 }
 
-/// Use of a quota, as the node reports it.
+/// Quota usage, as reported by the node.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Use {
@@ -117,7 +117,7 @@ struct Use {
 
 impl TableRow for Use {
     const HEADER: &'static [&'static str] =
-        &["user", "client", "quota", "used", "a second", "of", "held back ms"];
+        &["user", "client", "quota", "used", "rate", "of", "throttled (ms)"];
 
     fn cells(&self) -> Vec<String> {
         let or_any = |name: &String| if name.is_empty() { "any" } else { name }.to_owned();
@@ -154,15 +154,16 @@ pub(crate) async fn run(
             let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(*value)));
             let changes: Vec<_> = removed.chain(set).collect();
             if entity.is_empty() || changes.is_empty() {
-                let hint = "For instance: ottla quota alter --client importer --set producer_byte_rate=1000000";
-                let message = "missing arguments: name a user, client or address, and what to --set or --delete";
+                let hint = "For example: ottla quota alter --client importer --set producer_byte_rate=1000000";
+                let message =
+                    "missing arguments: specify --user, --client or --ip, and --set or --delete";
                 return Err(Failure::new(Exit::Usage, message).with_hint(hint));
             }
             let altered = admin(connection)?.alter_client_quotas(&entity, &changes).await;
             let wrong = changes.iter().map(|(key, _)| *key).find(|key| !KEYS.contains(key));
             altered.map_err(|error| match wrong {
                 Some(key) => {
-                    let hint = format!("There are: {}.", KEYS.join(", "));
+                    let hint = format!("Valid quotas: {}.", KEYS.join(", "));
                     with_name(key, KEYS.into_iter(), Failure::from(error).with_hint(hint))
                 }
                 None => error.into(),
@@ -171,7 +172,7 @@ pub(crate) async fn run(
         QuotaCommand::Top { http } => {
             let answer = http.ask("/quotas", None).await?;
             let mut uses: Vec<Use> = serde_json::from_slice(&answer).map_err(|error| {
-                Failure::new(Exit::Failed, format!("cannot read the quotas: {error}"))
+                Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
             })?;
             uses.sort_by(|one, other| {
                 (other.rate / other.limit).total_cmp(&(one.rate / one.limit))

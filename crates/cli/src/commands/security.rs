@@ -1,6 +1,6 @@
-//! `ottla security`: certificates, passwords and settings for a cluster that has none.
+//! `ottla security`: generates certificates, passwords and configs for a secure cluster.
 //!
-//! What the files say is in `files`; this module makes the secrets and writes.
+//! `files` defines the file contents; this module generates the secrets and writes the files.
 
 mod files;
 mod renew;
@@ -28,52 +28,52 @@ use crate::terminal::Terminal;
 /// Commands of `ottla security`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecurityCommand {
-    /// Makes everything that a protected cluster needs: an authority, certificates, users, settings of nodes and clients
+    /// Generate a CA, certificates, users, and node and client configs for a secure cluster
     ///
-    /// It writes files and nothing else, and never over others. Files with secrets can be read by their owner alone. The
-    /// user admin may do everything; other users may do what `ottla acl grant` gives them.
+    /// Only writes files, and never overwrites existing ones. Files with secrets are readable only by their owner. The
+    /// user admin is a super user; grant permissions to other users with `ottla acl grant`.
     Init(InitArgs),
-    /// Makes new certificates for the nodes of a directory that `init` has made
+    /// Issue new node certificates in a directory created by `init`
     Renew(renew::RenewArgs),
 }
 
 /// Arguments of `ottla security init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// A new directory for the files
+    /// Output directory; must be new or empty
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Number of nodes; one for each host by default
+    /// Number of nodes; defaults to one per host
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: Option<u16>,
-    /// Where clients reach the nodes, as HOST,HOST,...; all on localhost by default
+    /// Advertised host of each node, as HOST,HOST,...; defaults to localhost
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     hosts: Vec<String>,
-    /// Another user beside admin; may be given several times
+    /// Create this user in addition to admin (repeatable)
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
-    /// For how long the nodes' certificates are valid
+    /// Validity of the node certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS))]
     days: u32,
 }
 
-/// The longest that all common programs accept.
+/// The longest certificate validity that all common clients accept.
 const DAYS: u32 = 825;
-/// The authority outlives the certificates of nodes, so that clients need no new files for a while.
+/// The CA outlives the node certificates, so that renewing them does not require new client files.
 const AUTHORITY_DAYS: i64 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";
 
-/// What was made.
+/// The output of `ottla security init`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Made {
     directory: String,
     cluster_id: String,
-    /// For how long the certificates of nodes are valid.
+    /// Validity of the node certificates, in days.
     days: u32,
     bootstrap_servers: String,
-    /// Files with the configuration of each node.
+    /// Path of each node's server.properties.
     nodes: Vec<String>,
     users: Vec<MadeUser>,
 }
@@ -82,7 +82,7 @@ struct Made {
 #[serde(rename_all = "camelCase")]
 struct MadeUser {
     name: String,
-    /// Folder with the settings of its clients.
+    /// Directory that contains the user's client configs.
     directory: String,
 }
 
@@ -98,9 +98,9 @@ fn init(args: &InitArgs) -> Result<Made, Failure> {
     let directory = std::path::absolute(&args.directory)?;
     let is_taken = std::fs::read_dir(&directory).is_ok_and(|mut found| found.next().is_some());
     if is_taken || directory.is_file() {
-        let message = format!("{} exists already and is not empty", directory.display());
-        let hint = "Nothing is overwritten: name a new directory. `ottla security renew` makes new certificates for the \
-                    nodes of one that was made earlier.";
+        let message = format!("{} already exists and is not empty", directory.display());
+        let hint = "Existing files are never overwritten: specify a new directory, or use `ottla security renew` to \
+             issue new node certificates in an existing one.";
         return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
     }
     let hosts = hosts(args.nodes, &args.hosts)?;
@@ -151,7 +151,7 @@ fn init(args: &InitArgs) -> Result<Made, Failure> {
 /// The host of each node.
 fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
     let count = nodes.map_or_else(|| hosts.len().max(1), usize::from);
-    // An address of IPv6 has its brackets wherever a port follows.
+    // An IPv6 address needs brackets when a port follows.
     let bracketed = |host: &String| match host.parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]"),
         Err(_) => host.clone(),
@@ -163,7 +163,7 @@ fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
         all if all.len() == count => Ok(all.to_vec()),
         all => {
             let message = format!(
-                "{count} nodes and {} hosts: name a host for each node, or one for all",
+                "got {count} nodes but {} hosts: specify one host per node, or a single host for all",
                 all.len()
             );
             Err(Failure::usage(message))
@@ -171,7 +171,7 @@ fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// Admin and the others, each once.
+/// Validates the user names, and returns admin followed by the others, without duplicates.
 fn users(others: &[String]) -> Result<Vec<String>, Failure> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
     let mut all = vec![ADMIN.to_owned()];
@@ -182,10 +182,12 @@ fn users(others: &[String]) -> Result<Vec<String>, Failure> {
             || user == files::NODE_USER
         {
             let message = format!(
-                "--user {user:?}: take letters, digits, and . _ - @, and not the name {}",
+                "invalid --user {user:?}: use only letters, digits and . _ - @, do not start with a dot, and do \
+                 not use the reserved name {}",
                 files::NODE_USER
             );
-            return Err(Failure::usage(message).with_hint("`ottla user add` takes other names."));
+            return Err(Failure::usage(message)
+                .with_hint("Use `ottla user add` to create users with other names."));
         }
         if !all.contains(user) {
             all.push(user.clone());
@@ -194,12 +196,12 @@ fn users(others: &[String]) -> Result<Vec<String>, Failure> {
     Ok(all)
 }
 
-/// 24 random bytes, in letters that need no quotes anywhere.
+/// 24 random bytes in URL-safe base64, which needs no quoting.
 fn password() -> Secret {
     URL_SAFE_NO_PAD.encode(ottla_sys::random_bytes::<24>()).into()
 }
 
-/// From an hour ago, because clocks differ.
+/// A validity period of `days` days, backdated by an hour to allow for clock skew.
 fn validity(days: u64) -> Validity {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let now = WallTime::from_millis(0).plus(now);
@@ -214,16 +216,16 @@ fn unmade(error: TlsError) -> Failure {
 fn text(path: &Path) -> Result<String, Failure> {
     let text = path.to_str().filter(|text| !text.contains(['\n', '\\', '\'']));
     text.map(str::to_owned).ok_or_else(|| {
-        Failure::usage(format!("{}: settings cannot have such a path", path.display()))
+        Failure::usage(format!("{}: this path cannot be used in a properties file", path.display()))
     })
 }
 
-/// Writes new files, those with secrets for their owner alone.
+/// Creates the files; those with secrets are readable only by their owner.
 fn write(directory: &Path, files: &[File]) -> Result<(), Failure> {
     for file in files {
         let path = directory.join(&file.name);
         let failed = |error: std::io::Error| {
-            Failure::new(Exit::Failed, format!("{} cannot be written: {error}", path.display()))
+            Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
         };
         if let Some(folder) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o755).create(folder).map_err(failed)?;
@@ -239,14 +241,14 @@ impl Render for Made {
     fn text(&self, text: &mut Text) {
         let Self { directory, cluster_id, .. } = self;
         let users: Vec<&str> = self.users.iter().map(|user| user.name.as_str()).collect();
-        text.line(format!("{directory} has what a protected cluster needs."));
+        text.line(format!("Created the files for a secure cluster in {directory}."));
         text.field(
             "nodes",
-            format!("{}, with certificates for {} days", self.nodes.len(), self.days),
+            format!("{}, with certificates valid for {} days", self.nodes.len(), self.days),
         );
         text.field("users", users.join(", "));
         text.gap();
-        text.line("Start each node on its machine, with its folder at the same path; node-1 so:");
+        text.line("Copy each node's directory to the same path on its machine and start the node. For node-1:");
         text.line(format!("  cd {}", quoted(&format!("{directory}/node-1"))));
         text.line(format!(
             "  ottla storage format --cluster-id {cluster_id} --config server.properties --add-scram @{}",
@@ -254,7 +256,9 @@ impl Render for Made {
         ));
         text.line("  ottla server server.properties");
         text.gap();
-        text.line(format!("Then log in; {ADMIN} may do everything, and gives rights to others:"));
+        text.line(format!(
+            "Then connect as {ADMIN}, a super user, and grant permissions to other users:"
+        ));
         if let Some(admin) = self.users.first() {
             let settings = format!("{}/client.properties", admin.directory);
             text.line(format!("  export OTTLA_BROKERS={}", quoted(&self.bootstrap_servers)));
@@ -267,6 +271,6 @@ impl Render for Made {
         }
         text.line(format!("  ottla acl grant {other} read describe --topic orders"));
         text.gap();
-        text.line(format!("Move {directory}/ca-key.pem to a safe place: it makes certificates that all nodes and clients trust."));
+        text.line(format!("Move {directory}/ca-key.pem to a safe place: it can issue certificates that all nodes and clients trust."));
     }
 }

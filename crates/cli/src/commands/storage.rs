@@ -77,8 +77,8 @@ fn unknown_release(text: &str) -> Failure {
     let known: Vec<&str> = MetadataVersion::supported().map(MetadataVersion::release).collect();
     let mut known: Vec<&str> = known;
     known.dedup();
-    Failure::new(Exit::NotFound, format!("{text:?} is no release that this version knows"))
-        .with_hint(format!("Releases: {}.", known.join(", ")))
+    Failure::new(Exit::NotFound, format!("unknown release {text:?}"))
+        .with_hint(format!("Supported releases: {}.", known.join(", ")))
 }
 
 #[derive(Serialize)]

@@ -17,11 +17,11 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// Seconds over which the rates are measured
+    /// Sampling interval, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
     seconds: u64,
 
-    /// Maximum number of rows of each table
+    /// Maximum number of rows per table
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
 
@@ -41,7 +41,7 @@ struct Busy {
     bytes_out: Option<u64>,
 }
 
-/// Rates per second, the highest first.
+/// Per-second rates, highest first.
 #[derive(Debug, Serialize)]
 struct Top {
     topics: Vec<Busy>,
@@ -78,7 +78,7 @@ impl Render for Top {
     }
 }
 
-/// Counters at one moment, by what they count and by name.
+/// A snapshot of counters, keyed by kind and name.
 type Counts = BTreeMap<(Kind, String), u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,7 +138,7 @@ fn top(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> Top {
     let gained = |kind: Kind, name: &str| {
         let key = (kind, name.to_owned());
         let value = |counts: &Counts| counts.get(&key).copied().unwrap_or_default();
-        // The counters of a client fall when it closes connections.
+        // A client's counters decrease when it closes connections.
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };
     let all = |kinds: &[Kind], busy: &dyn Fn(&str) -> Busy| {

@@ -23,50 +23,50 @@ use crate::terminal::Terminal;
 /// Commands of `ottla topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Lists topics
+    /// List topics
     List {
-        /// Includes internal topics
+        /// Include internal topics
         #[arg(long)]
         internal: bool,
     },
-    /// Shows partitions, replicas and configs of topics
+    /// Show the partitions, replicas and configs of topics
     Describe {
-        /// The topics
+        /// Topic names
         #[arg(required = true)]
         topics: Vec<String>,
-        /// Shows the first and the end offset of each partition
+        /// Show the start and end offset of each partition
         #[arg(long)]
         offsets: bool,
     },
-    /// Creates topics
+    /// Create topics
     Create(CreateArgs),
-    /// Adds partitions, sets and removes configs
+    /// Add partitions to a topic, or change its configs
     Alter(AlterArgs),
-    /// Deletes topics with all their records
+    /// Delete topics and all their records
     Delete(DeleteArgs),
-    /// Deletes the oldest records of a topic
+    /// Delete the oldest records of a topic
     Trim(TrimArgs),
 }
 
 /// Arguments of `ottla topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Number of partitions; the brokers' default if left out
+    /// Number of partitions; defaults to the broker's default
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// Number of replicas; the brokers' default if left out
+    /// Replication factor; defaults to the broker's default
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
-    /// Sets a config; may be given several times
+    /// Set a topic config (repeatable)
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// Ignores topics that exist already
+    /// Do not fail if a topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Checks whether the command would succeed, and changes nothing
+    /// Validate the request without creating the topics
     #[arg(long)]
     dry_run: bool,
 }
@@ -74,18 +74,18 @@ pub(crate) struct CreateArgs {
 /// Arguments of `ottla topic alter`.
 #[derive(Debug, Args)]
 pub(crate) struct AlterArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// New number of partitions; it can only grow
+    /// New partition count; can only be increased
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// Sets a config; may be given several times
+    /// Set a topic config (repeatable)
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// Removes a config, so that its default applies; may be given several times
+    /// Delete a topic config, reverting to its default (repeatable)
     #[arg(short, long = "delete-config", value_name = "KEY")]
     deletes: Vec<String>,
-    /// Checks whether the command would succeed, and changes nothing
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -93,16 +93,16 @@ pub(crate) struct AlterArgs {
 /// Arguments of `ottla topic delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Ignores topics that do not exist
+    /// Do not fail if a topic does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only shows what would be deleted
+    /// Show what would be deleted without deleting it
     #[arg(long)]
     dry_run: bool,
 }
@@ -110,18 +110,18 @@ pub(crate) struct DeleteArgs {
 /// Arguments of `ottla topic trim`.
 #[derive(Debug, Args)]
 pub(crate) struct TrimArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Deletes the records before this offset: a number, or `end` for all records
+    /// Delete the records before this offset; use `end` to delete all records
     #[arg(long, value_name = "OFFSET")]
     before: String,
-    /// Only in this partition; may be given several times
+    /// Only trim this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N")]
     partitions: Vec<u32>,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only shows what would be deleted
+    /// Show what would be deleted without deleting it
     #[arg(long)]
     dry_run: bool,
 }
@@ -307,7 +307,7 @@ async fn describe_one(admin: &Admin, name: &str, offsets: bool) -> Result<Descri
     })
 }
 
-/// The topic, or a failure that names the nearest one.
+/// Fetches a topic's metadata; if the topic does not exist, the failure suggests a similar name.
 pub(crate) async fn existing(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
     match admin.client().refreshed_topic(name, false).await {
         Ok(topic) => Ok(topic),
@@ -323,7 +323,7 @@ pub(crate) async fn existing(admin: &Admin, name: &str) -> Result<TopicMetadata,
     }
 }
 
-/// The given partitions of the topic, or all if none are given; fails if one does not exist.
+/// The requested partitions of the topic, or all of them if `wanted` is empty. Fails if one does not exist.
 pub(crate) fn wanted_partitions(
     topic: &TopicMetadata,
     wanted: &[u32],
@@ -415,14 +415,18 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     let changes: Vec<_> = set.chain(delete).collect();
     if changes.is_empty() && args.partitions.is_none() {
         return Err(Failure::usage(
-            "nothing to alter: add --partitions, --config or --delete-config",
+            "nothing to alter: specify --partitions, --config or --delete-config",
         ));
     }
     existing(admin, &args.topic).await?;
     let would = if args.dry_run { "would be " } else { "" };
     if let Some(count) = args.partitions {
         admin.create_partitions(&args.topic, count, args.dry_run).await?;
-        terminal.say(format!("{}: {would}raised to {}", args.topic, counted(count, "partition")));
+        terminal.say(format!(
+            "{}: {would}increased to {}",
+            args.topic,
+            counted(count, "partition")
+        ));
     }
     if !changes.is_empty() {
         let resource = ConfigResource::new(ResourceType::Topic, args.topic.as_str());
@@ -453,7 +457,7 @@ async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<
         return Ok(partly(terminal, args.topics.len(), failures));
     }
     if !known.is_empty() {
-        let question = format!("Delete {} with all records?", known.join(", "));
+        let question = format!("Delete {}, including all records?", known.join(", "));
         terminal.confirm(args.yes, &question)?;
         for (name, result) in known.iter().zip(admin.delete_topics(&known).await?) {
             match result {
@@ -469,8 +473,9 @@ async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit
     let before = match args.before.as_str() {
         "end" => None,
         text => {
-            let invalid =
-                || Failure::usage(format!("--before {text:?}: expected an offset or `end`"));
+            let invalid = || {
+                Failure::usage(format!("invalid --before {text:?}: expected an offset or `end`"))
+            };
             Some(Offset(text.parse().map_err(|_| invalid())?))
         }
     };
@@ -492,7 +497,9 @@ async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit
     let mut failures = Vec::new();
     for (index, result) in admin.delete_records(&args.topic, &cuts).await? {
         match result {
-            Ok(start) => terminal.say(format!("{}-{index} begins at {start}", args.topic)),
+            Ok(start) => {
+                terminal.say(format!("{}-{index}: log start offset is now {start}", args.topic))
+            }
             Err(refusal) => failures.push(refusal.into()),
         }
     }

@@ -23,40 +23,40 @@ use crate::terminal::Terminal;
 /// Commands of `ottla txn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
-    /// Lists transactional ids
+    /// List transactional IDs
     List,
-    /// Shows transactional ids with the partitions of their transactions
+    /// Show transactional IDs and the partitions in their transactions
     Describe {
-        /// The transactional ids
+        /// Transactional IDs
         #[arg(required = true)]
         ids: Vec<String>,
     },
-    /// Shows open transactions, which block read_committed consumers, and how to end them
+    /// Show open transactions, which block read_committed consumers, and how to end them
     ///
-    /// A transaction that no coordinator knows is hanging: it stays open until an operator aborts it. If there is
-    /// one, the exit code is 10.
+    /// A transaction that is unknown to every coordinator is hanging: it stays open until an operator aborts it. Exits
+    /// with code 10 if there is a hanging transaction.
     Open {
-        /// Only in these topics
+        /// Only check these topics
         topics: Vec<String>,
     },
-    /// Aborts a hanging transaction in a partition
+    /// Abort a hanging transaction in a partition
     Abort {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The partition
+        /// Partition number
         partition: u32,
-        /// First offset of the transaction, as `ottla txn open` shows it
+        /// First offset of the transaction, as shown by `ottla txn open`
         offset: u64,
-        /// Does not ask for confirmation
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
-    /// Fences the producer of a transactional id, and aborts its open transaction
+    /// Fence the producer of a transactional ID and abort its open transaction
     Fence {
-        /// The transactional ids
+        /// Transactional IDs
         #[arg(required = true)]
         ids: Vec<String>,
-        /// Does not ask for confirmation
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
@@ -79,10 +79,13 @@ pub(crate) async fn run(
         TxnCommand::Abort { topic, partition, offset, yes } => {
             let partition = TopicPartition::new(topic, PartitionIndex(partition));
             let hanging = find(&admin, &partition, Offset(offset)).await?;
-            let question = format!("Abort the transaction from offset {offset} in {partition}?");
+            let question =
+                format!("Abort the transaction that starts at offset {offset} in {partition}?");
             terminal.confirm(yes, &question)?;
             admin.abort_in_partition(&partition, &hanging).await?;
-            terminal.say(format!("the transaction from offset {offset} in {partition} is aborted"));
+            terminal.say(format!(
+                "aborted the transaction that starts at offset {offset} in {partition}"
+            ));
             Ok(Exit::Ok)
         }
         TxnCommand::Fence { ids, yes } => {
@@ -90,7 +93,7 @@ pub(crate) async fn run(
             let mut failures = Vec::new();
             for id in &ids {
                 match admin.fence_producer(id).await {
-                    Ok(()) => terminal.say(format!("the producer of {id} is fenced")),
+                    Ok(()) => terminal.say(format!("fenced the producer of {id}")),
                     Err(error) => failures.push(Failure::from(error)),
                 }
             }
@@ -206,16 +209,16 @@ struct Opened {
     transactional_id: Option<String>,
     /// Seconds since the producer's last write to the partition.
     silent_for_seconds: u64,
-    /// Whether no coordinator knows it, so that only an operator can end it.
+    /// Whether the transaction is unknown to every coordinator, so that only an operator can end it.
     hangs: bool,
 }
 
 impl Render for Vec<Opened> {
     fn text(&self, text: &mut Text) {
         if self.is_empty() {
-            return text.line("No transaction is open.");
+            return text.line("No open transactions.");
         }
-        let columns = ["topic", "partition", "from offset", "id", "silent for", "hangs"];
+        let columns = ["topic", "partition", "from offset", "id", "idle for", "hangs"];
         let mut table = Table::new(&columns);
         for one in self {
             table.row([
@@ -232,9 +235,9 @@ impl Render for Vec<Opened> {
         if hanging.is_empty() {
             text.gap();
             text.line(
-                "Their coordinators end them when the transaction timeout is over, at the latest.",
+                "The coordinator aborts a transaction that is still open when its timeout expires.",
             );
-            text.line("`ottla txn fence ID` aborts one now, and fences its producer.");
+            text.line("To abort one now and fence its producer, run `ottla txn fence ID`.");
             return;
         }
         text.gap();
@@ -276,7 +279,8 @@ async fn open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Ex
             });
         }
     }
-    // Listed after the producers: a transaction that was open then and is known to a coordinator now does not hang.
+    // List transactions after describing the producers: a transaction that was open then and is known to a coordinator
+    // now is not hanging.
     let listed = if opened.is_empty() { Vec::new() } else { admin.list_transactions().await? };
     let known: BTreeMap<ProducerId, TransactionListing> =
         listed.into_iter().map(|one| (one.producer, one)).collect();
@@ -295,7 +299,7 @@ async fn open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Ex
     Ok(if hangs { Exit::Unhealthy } else { Exit::Ok })
 }
 
-/// Whether a transaction has ended since it was seen.
+/// Whether the transaction that started at `from` has completed in the meantime.
 async fn is_over(admin: &Admin, partition: &TopicPartition, from: Offset) -> Result<bool, Failure> {
     let producers = admin.partition_producers(partition).await?;
     Ok(producers.iter().all(|producer| producer.transaction_start != Some(from)))
@@ -309,8 +313,10 @@ async fn find(
     let producers = admin.partition_producers(partition).await?;
     let found = producers.into_iter().find(|producer| producer.transaction_start == Some(from));
     found.ok_or_else(|| {
-        let message = format!("no open transaction begins at offset {} in {partition}", from.0);
-        Failure::new(Exit::NotFound, message)
-            .with_hint(format!("`ottla txn open {}` shows those that are open.", partition.topic))
+        let message = format!("no open transaction starts at offset {} in {partition}", from.0);
+        Failure::new(Exit::NotFound, message).with_hint(format!(
+            "Run `ottla txn open {}` to list the open transactions.",
+            partition.topic
+        ))
     })
 }

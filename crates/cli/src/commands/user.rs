@@ -1,4 +1,4 @@
-//! `ottla user`: users who log in with SCRAM, and their passwords.
+//! `ottla user`: manages SCRAM users and their passwords.
 
 use std::io::{BufRead as _, IsTerminal as _};
 
@@ -16,22 +16,22 @@ use crate::terminal::Terminal;
 /// Commands of `ottla user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Lists users, and how they log in
+    /// List users and their SCRAM mechanisms
     List,
-    /// Adds a user; the password is the first line of stdin
+    /// Add a user, reading the password from the first line of stdin
     Add(AddArgs),
-    /// Changes a user's password; the new one is the first line of stdin
+    /// Change a user's password, reading the new one from the first line of stdin
     Password {
-        /// The user
+        /// User name
         #[arg(value_name = "USER")]
         user: String,
     },
-    /// Deletes a user's credentials; ACLs stay
+    /// Delete a user's credentials; the user's ACLs are kept
     Delete {
-        /// The user
+        /// User name
         #[arg(value_name = "USER")]
         user: String,
-        /// Deletes the user that this command authenticates as without asking
+        /// Do not ask for confirmation when deleting the user that you are authenticated as
         #[arg(short, long)]
         yes: bool,
     },
@@ -40,19 +40,19 @@ pub(crate) enum UserCommand {
 /// Arguments of `ottla user add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// The user
+    /// User name
     #[arg(value_name = "USER")]
     user: String,
-    /// How the user logs in
+    /// SCRAM mechanism
     #[arg(long, value_enum, default_value_t = Mechanism::ScramSha512, value_name = "NAME")]
     mechanism: Mechanism,
-    /// How often the password is hashed
+    /// Number of hash iterations
     #[arg(long, default_value_t = ITERATIONS, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,
 }
 
-/// As by Kafka's tools.
+/// The default in Kafka's tools.
 const ITERATIONS: u32 = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -74,7 +74,7 @@ impl Mechanism {
     }
 }
 
-/// A credential of a user.
+/// One of a user's SCRAM credentials.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Credential {
@@ -103,8 +103,8 @@ pub(crate) async fn run(
             let known = credentials(&admin, &[&user]).await?;
             let mechanism = mechanism.scram();
             if known.iter().any(|known| known.mechanism == mechanism.name()) {
-                let message = format!("user {user} exists already");
-                let hint = format!("`ottla user password {user}` changes the password.");
+                let message = format!("user {user} already exists");
+                let hint = format!("Run `ottla user password {user}` to change the password.");
                 return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
             }
             set(&admin, &user, &[(mechanism, iterations)]).await?;
@@ -117,13 +117,13 @@ pub(crate) async fn run(
             let login = options(connection)?.connection.login;
             if matches!(&login, Some(Login::Scram { user: own, .. }) if *own == user) {
                 let question = format!(
-                    "{user} is the user of this command, and will be locked out. Delete it?"
+                    "You are authenticated as {user} and will be locked out. Delete this user?"
                 );
                 terminal
                     .confirm(yes, &question)
                     .map_err(|it| it.with_hint("Add --yes to confirm."))?;
             }
-            // A request may change one credential of a user.
+            // A request may alter only one credential per user.
             for (mechanism, _) in mechanisms(&admin, &user).await? {
                 let gone = [ScramAlteration::Delete(mechanism)];
                 admin.alter_scram_credentials(&user, &gone).await?;
@@ -145,7 +145,7 @@ async fn credentials(admin: &Admin, users: &[&str]) -> Result<Vec<Credential>, F
     Ok(all)
 }
 
-/// How a user logs in, with the iterations of each mechanism.
+/// A user's SCRAM mechanisms, each with its iteration count.
 async fn mechanisms(admin: &Admin, user: &str) -> Result<Vec<(ScramMechanism, u32)>, Failure> {
     let known = credentials(admin, &[user]).await?;
     let known = known.into_iter().filter_map(|known| {
@@ -154,8 +154,8 @@ async fn mechanisms(admin: &Admin, user: &str) -> Result<Vec<(ScramMechanism, u3
     });
     let known: Vec<_> = known.collect();
     if known.is_empty() {
-        let message = format!("there is no user {user}");
-        let hint = "`ottla user list` shows who there is.";
+        let message = format!("user {user} does not exist");
+        let hint = "Run `ottla user list` to see the existing users.";
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
     }
     Ok(known)
@@ -172,12 +172,15 @@ async fn set(admin: &Admin, user: &str, how: &[(ScramMechanism, u32)]) -> Result
     Ok(())
 }
 
-/// Reads the password. A terminal would show it, and an argument would be in the list of processes.
+/// Reads the password from redirected stdin. A terminal would echo it, and an argument would appear in the process
+/// list.
 fn password(user: &str) -> Result<Secret, Failure> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
-        let hint = format!("For instance: ottla user add {user} < FILE");
-        return Err(Failure::usage("the password is read from stdin").with_hint(hint));
+        let hint = format!("For example: ottla user add {user} < FILE");
+        return Err(
+            Failure::usage("the password must be piped or redirected to stdin").with_hint(hint)
+        );
     }
     let mut line = String::new();
     stdin.lock().read_line(&mut line)?;

@@ -9,14 +9,14 @@ use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 use super::{Admin, first_error};
 use crate::error::{ClientError, Refusal};
 
-/// Code of a filter that takes all.
+/// Filter code that matches any value.
 const ANY: i8 = 1;
 
 impl Admin {
-    /// The ACLs that a filter takes.
+    /// Returns the ACLs that match a filter.
     ///
     /// # Errors
-    /// When no node answers or it refuses, and when an ACL is of a newer Kafka.
+    /// Fails if no node responds, the request is rejected, or an ACL uses a code from a newer Kafka version.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let text = |wanted: &Option<String>| wanted.as_deref().map(Str::from);
         let request = DescribeAclsRequest {
@@ -46,10 +46,10 @@ impl Admin {
         Ok(acls)
     }
 
-    /// Creates ACLs; each has its own result. One that exists already stays as it is.
+    /// Creates ACLs and returns one result per ACL. Creating an existing ACL has no effect.
     ///
     /// # Errors
-    /// When no node answers.
+    /// Fails if no node responds.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<Vec<Result<(), Refusal>>, ClientError> {
         let creations = acls.iter().map(|acl| AclCreation {
             resource_type: acl.resource_type.code(),
@@ -67,16 +67,16 @@ impl Admin {
             })
             .await?;
         let results = response.results.iter().zip(acls).map(|(result, acl)| {
-            let what = || format!("ACL of {}", acl.principal);
+            let what = || format!("ACL for {}", acl.principal);
             Refusal::check(result.error_code, result.error_message.as_deref(), what)
         });
         Ok(results.collect())
     }
 
-    /// Deletes the ACLs that filters take, and returns them for each filter.
+    /// Deletes the ACLs that match the filters, and returns the deleted ACLs per filter.
     ///
     /// # Errors
-    /// When no node answers, and when an ACL is of a newer Kafka.
+    /// Fails if no node responds, or an ACL uses a code from a newer Kafka version.
     pub async fn delete_acls(
         &self,
         filters: &[AclFilter],
@@ -116,11 +116,11 @@ impl Admin {
     }
 }
 
-/// An ACL from its codes: of the resource type, the pattern type, the operation and the permission type.
+/// Decodes an ACL. `codes` holds the resource type, pattern type, operation and permission type.
 fn acl(codes: [i8; 4], name: &str, principal: &str, host: &str) -> Result<Acl, ClientError> {
     let [resource_type, pattern_type, operation, permission] = codes;
     let invalid = |error: &dyn std::fmt::Display| {
-        ClientError::Invalid(format!("an ACL cannot be understood: {error}"))
+        ClientError::Invalid(format!("failed to decode an ACL: {error}"))
     };
     Ok(Acl {
         resource_type: ResourceType::from_code(resource_type).map_err(|e| invalid(&e))?,
@@ -147,10 +147,7 @@ mod tests {
         );
         for codes in [[99, 3, 3, 3], [2, 99, 3, 3], [2, 3, 99, 3], [2, 3, 3, 99]] {
             let error = read(codes).unwrap_err().to_string();
-            assert!(
-                error.contains("an ACL cannot be understood") && error.contains("99"),
-                "{error}"
-            );
+            assert!(error.contains("failed to decode an ACL") && error.contains("99"), "{error}");
         }
     }
 }

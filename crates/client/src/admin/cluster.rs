@@ -1,4 +1,4 @@
-//! Calls about the cluster: brokers, metadata quorum, features, log directories.
+//! Admin calls for the cluster: brokers, metadata quorum, features, log directories.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +19,15 @@ use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::Node;
 
-/// A cluster.
+/// The result of describing a cluster.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster id.
     pub id: String,
     /// The broker or controller that handles controller requests.
     pub controller: Option<NodeId>,
-    /// Its brokers, by id.
+    /// The brokers, sorted by id.
     pub brokers: Vec<Node>,
 }
 
@@ -37,7 +37,7 @@ pub struct ClusterDescription {
 pub struct QuorumDescription {
     /// Node id of the leader.
     pub leader: Option<NodeId>,
-    /// Epoch of the leader.
+    /// The current leader epoch.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Records before this offset are committed.
     pub high_watermark: Option<Offset>,
@@ -45,7 +45,7 @@ pub struct QuorumDescription {
     pub voters: Vec<QuorumReplica>,
     /// Nodes that follow the leader without being voters.
     pub observers: Vec<QuorumReplica>,
-    /// Addresses of the controllers, by id and listener.
+    /// Controller endpoints, as node id, listener name and address.
     pub endpoints: Vec<(NodeId, String, HostPort)>,
 }
 
@@ -53,31 +53,31 @@ pub struct QuorumDescription {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumReplica {
-    /// Its id.
+    /// The node id.
     pub id: NodeId,
-    /// Id of its log directory.
+    /// The id of the replica's metadata log directory.
     pub directory: Uuid,
-    /// End of its log.
+    /// The log end offset.
     pub log_end: Option<Offset>,
-    /// When it last fetched.
+    /// Time of the replica's last fetch.
     pub last_fetch: Option<Timestamp>,
-    /// When its log was last complete.
+    /// When the replica was last caught up with the leader.
     pub last_caught_up: Option<Timestamp>,
 }
 
-/// A feature of the cluster (KIP-584).
+/// A cluster feature (KIP-584).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Feature {
-    /// Its name, such as `metadata.version`.
+    /// The feature name, such as `metadata.version`.
     pub name: String,
     /// Lowest and highest level that the broker supports.
     pub supported: Option<(i16, i16)>,
-    /// Finalized level of the cluster.
+    /// The cluster-wide finalized level.
     pub finalized: Option<i16>,
 }
 
-/// Allowed direction of a change of a feature's level (KIP-584).
+/// The direction in which a feature level may change (KIP-584).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeatureUpgrade {
     /// Only a higher level.
@@ -92,15 +92,15 @@ pub enum FeatureUpgrade {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LogDir {
-    /// Its path.
+    /// The directory path.
     pub path: String,
-    /// Why it cannot be used, if it cannot.
+    /// The error, if the directory is unusable.
     pub error: Option<Refusal>,
-    /// Size of its file system, in bytes.
+    /// Size of the file system, in bytes.
     pub total_bytes: Option<u64>,
-    /// Free space of its file system, in bytes.
+    /// Free space on the file system, in bytes.
     pub usable_bytes: Option<u64>,
-    /// Replicas in it.
+    /// The replicas in this directory.
     pub replicas: Vec<LogDirReplica>,
 }
 
@@ -108,15 +108,15 @@ pub struct LogDir {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogDirReplica {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its partition.
+    /// The partition index.
     pub partition: PartitionIndex,
-    /// Size of its segments, in bytes.
+    /// Total size of the log segments, in bytes.
     pub size_bytes: u64,
-    /// Number of records that it lacks.
+    /// The number of offsets by which the replica lags.
     pub offset_lag: u64,
-    /// Whether it is being moved into this directory.
+    /// Whether this is a future replica, which is being moved into this directory.
     pub is_future: bool,
 }
 
@@ -124,16 +124,16 @@ impl Admin {
     /// Describes the cluster, including fenced brokers if the broker can report them.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
         self.describe_endpoints(BROKERS).await
     }
 
-    /// Describes the controllers instead of the brokers; the bootstrap addresses must be those of
-    /// controllers (KIP-919).
+    /// Describes the controllers instead of the brokers; the bootstrap addresses must be controller addresses
+    /// (KIP-919).
     ///
     /// # Errors
-    /// When no controller answers or it refuses; a broker refuses with
+    /// Fails if no controller responds or the request is rejected. A broker rejects it with
     /// [`MismatchedEndpointType`](ottla_types::ErrorCode::MismatchedEndpointType).
     pub async fn describe_controllers(&self) -> Result<ClusterDescription, ClientError> {
         self.describe_endpoints(CONTROLLERS).await
@@ -177,7 +177,7 @@ impl Admin {
     /// Describes the metadata quorum.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, ClientError> {
         let request = DescribeQuorumRequest {
             topics: vec![describe_quorum_request::TopicData {
@@ -210,11 +210,11 @@ impl Admin {
         })
     }
 
-    /// Makes a controller that follows the quorum a voter. `directory` is the id of its metadata
-    /// log directory, and the endpoints are its controller listeners.
+    /// Adds an observer controller to the voter set. `directory` is the id of its metadata log directory, and
+    /// `endpoints` are its controller listeners.
     ///
     /// # Errors
-    /// When no node answers or the leader refuses.
+    /// Fails if no node responds or the leader rejects the request.
     pub async fn add_voter(
         &self,
         voter: NodeId,
@@ -247,7 +247,7 @@ impl Admin {
     /// Removes a voter from the quorum.
     ///
     /// # Errors
-    /// When no node answers or the leader refuses.
+    /// Fails if no node responds or the leader rejects the request.
     pub async fn remove_voter(&self, voter: NodeId, directory: Uuid) -> Result<(), ClientError> {
         let request = RemoveRaftVoterRequest {
             cluster_id: None,
@@ -264,8 +264,7 @@ impl Admin {
         Ok(Refusal::check(response.error_code, message, || format!("controller {voter}"))?)
     }
 
-    /// A connection for requests about the quorum: to any broker, which forwards them, or to the
-    /// active controller.
+    /// Returns a connection for quorum requests: to any broker, which forwards them, or to the active controller.
     async fn quorum_leader(&self) -> Result<Connection, ClientError> {
         let bootstrap = self.client.bootstrap().await?;
         if bootstrap.range(ApiKey::Metadata).is_some() {
@@ -277,10 +276,10 @@ impl Admin {
         }
     }
 
-    /// The features that the bootstrap broker supports and those that are finalized, by name.
+    /// Returns the finalized features and the features that the bootstrap broker supports, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<Vec<Feature>, ClientError> {
         let connection = self.client.bootstrap().await?;
         let offered = connection.offered();
@@ -298,10 +297,10 @@ impl Admin {
         Ok(features.into_values().collect())
     }
 
-    /// Changes levels of features, or only validates the changes.
+    /// Updates feature levels, or only validates the updates.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn update_features(
         &self,
         levels: &[(&str, i16)],
@@ -327,7 +326,7 @@ impl Admin {
             let results = response.results.iter().map(|result| result.error_code);
             first_error([response.error_code].into_iter().chain(results))
         };
-        let (response, _) = self.ask("changing features", &request, code).await?;
+        let (response, _) = self.ask("updating features", &request, code).await?;
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
             Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -336,10 +335,10 @@ impl Admin {
         Ok(Refusal::check(response.error_code, message, || "features".to_owned())?)
     }
 
-    /// Removes a broker that is down from the cluster.
+    /// Unregisters a stopped broker from the cluster.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn unregister_broker(&self, broker: NodeId) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest { broker_id: broker.to_wire() };
         let (response, is_open) =
@@ -354,7 +353,7 @@ impl Admin {
     /// Describes the log directories of a broker.
     ///
     /// # Errors
-    /// When the broker does not answer or refuses.
+    /// Fails if the broker does not respond or rejects the request.
     pub async fn describe_log_dirs(&self, broker: NodeId) -> Result<Vec<LogDir>, ClientError> {
         let request = DescribeLogDirsRequest { topics: None };
         let ask = || async { self.client.node(broker).await?.send(&request).await };
@@ -366,7 +365,7 @@ impl Admin {
     }
 }
 
-/// Kinds of endpoints in DescribeCluster.
+/// Endpoint types in DescribeCluster.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 

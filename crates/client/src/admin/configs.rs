@@ -1,4 +1,4 @@
-//! Calls about configs of topics, brokers, groups and the cluster: describe, list, alter.
+//! Admin calls for topic, broker, group and cluster configs: describe, list, alter.
 
 use ottla_codec::Str;
 use ottla_protocol::{
@@ -13,13 +13,13 @@ use super::{Admin, first_error};
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 
-/// Type of a resource with configs; the numbers are Kafka's `ConfigResource.Type`.
+/// The type of a config resource; the codes match Kafka's `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ResourceType {
     /// A topic, by name.
     Topic,
-    /// A broker, by id; the empty name is the default of all brokers.
+    /// A broker, by id; the empty name is the cluster-wide default.
     Broker,
     /// The log levels of a broker, by id.
     BrokerLogger,
@@ -34,7 +34,7 @@ impl ResourceType {
     pub const ALL: [Self; 5] =
         [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group];
 
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         match self {
             Self::Topic => 2,
@@ -45,12 +45,12 @@ impl ResourceType {
         }
     }
 
-    /// The type with this number.
+    /// Returns the type with this wire code.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
-    /// Its name in commands and output.
+    /// The name used in commands and output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -65,14 +65,14 @@ impl ResourceType {
 /// A resource with configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConfigResource {
-    /// Its type.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name or id.
+    /// The resource name or id.
     pub name: String,
 }
 
 impl ConfigResource {
-    /// A resource of this type and name.
+    /// Creates a resource of this type and name.
     pub fn new(kind: ResourceType, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
     }
@@ -81,13 +81,13 @@ impl ConfigResource {
 impl std::fmt::Display for ConfigResource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.kind, self.name.as_str()) {
-            (ResourceType::Broker, "") => f.write_str("the default of all brokers"),
+            (ResourceType::Broker, "") => f.write_str("the cluster-wide broker default"),
             (kind, name) => write!(f, "{} {name}", kind.name()),
         }
     }
 }
 
-/// Source of a value; the numbers are Kafka's `DescribeConfigsResponse.ConfigSource`.
+/// The source of a config value; the codes match Kafka's `DescribeConfigsResponse.ConfigSource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigSource {
@@ -95,7 +95,7 @@ pub enum ConfigSource {
     Topic,
     /// Set dynamically on this broker.
     DynamicBroker,
-    /// Set dynamically as the default of all brokers.
+    /// Set dynamically as the cluster-wide default.
     DynamicDefaultBroker,
     /// From the broker's properties file, environment or arguments.
     StaticBroker,
@@ -107,7 +107,7 @@ pub enum ConfigSource {
     ClientMetrics,
     /// Set on the group.
     Group,
-    /// No source, or an unknown number.
+    /// No source, or an unknown code.
     Unknown,
 }
 
@@ -151,19 +151,19 @@ impl ConfigSource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigEntry {
-    /// Its key.
+    /// The config key.
     pub name: String,
-    /// Its value; `None` if it is null or secret.
+    /// The value; `None` if it is null or sensitive.
     pub value: Option<String>,
     /// Source of the value.
     pub source: ConfigSource,
-    /// Whether it cannot be changed dynamically.
+    /// Whether the config cannot be changed dynamically.
     pub read_only: bool,
-    /// Whether the value is secret.
+    /// Whether the value is sensitive.
     pub sensitive: bool,
     /// Values that would apply if this one were removed, highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
-    /// Its documentation, if requested.
+    /// The config's documentation, if requested.
     pub documentation: Option<String>,
 }
 
@@ -171,15 +171,15 @@ pub struct ConfigEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigSynonym {
-    /// Key that sets it.
+    /// The config key.
     pub name: String,
-    /// Its value.
+    /// The value.
     pub value: Option<String>,
-    /// Its source.
+    /// Source of the value.
     pub source: ConfigSource,
 }
 
-/// Kind of a change; the numbers are Kafka's `AlterConfigOp.OpType`.
+/// The type of a config change; the codes match Kafka's `AlterConfigOp.OpType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterOp {
     /// Sets the value.
@@ -192,12 +192,12 @@ pub enum AlterOp {
     Subtract,
 }
 
-/// A change of a config.
+/// A config change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigAlteration {
-    /// Key.
+    /// The config key.
     pub name: String,
-    /// Kind of the change.
+    /// The operation.
     pub op: AlterOp,
     /// The new value; `None` for [`AlterOp::Delete`].
     pub value: Option<String>,
@@ -207,7 +207,7 @@ impl Admin {
     /// Describes the configs of a resource, or only those in `keys`.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_configs(
         &self,
         resource: &ConfigResource,
@@ -237,10 +237,10 @@ impl Admin {
         Ok(entries)
     }
 
-    /// Changes the configs of a resource, or only validates the changes.
+    /// Alters the configs of a resource, or only validates the changes.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -270,7 +270,7 @@ impl Admin {
         let code = |response: &IncrementalAlterConfigsResponse| {
             first_error(response.responses.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.repeat("changing configs", ask, code).await?;
+        let (response, _) = self.repeat("altering configs", ask, code).await?;
         let what = || format!("configs of {resource}");
         let result = response.responses.first().ok_or_else(|| no_answer(what()))?;
         Ok(Refusal::check(result.error_code, result.error_message.as_deref(), what)?)
@@ -279,7 +279,7 @@ impl Admin {
     /// Lists the resources of a type that have dynamic configs.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn list_config_resources(
         &self,
         kind: ResourceType,
@@ -296,10 +296,9 @@ impl Admin {
         Ok(of_kind.collect())
     }
 
-    /// A connection to the node that handles requests about a resource. Brokers describe their own
-    /// configs and loggers; any broker handles the rest. With controllers as bootstrap addresses
-    /// the active one handles the rest, and also changes configs of brokers, because these may be
-    /// down (KIP-919).
+    /// Returns a connection to the node that handles config requests for a resource. Each broker describes its own
+    /// configs and loggers; any broker handles the rest. When bootstrapping from controllers, the active controller
+    /// handles the rest and also alters broker configs, because the broker may be down (KIP-919).
     async fn responsible(
         &self,
         resource: &ConfigResource,
@@ -318,7 +317,7 @@ impl Admin {
             let id = resource.name.parse().ok().map(NodeId);
             Some(id.ok_or_else(|| {
                 ClientError::Invalid(format!(
-                    "{:?} is no broker id; ids are numbers",
+                    "invalid broker id {:?}: expected a number",
                     resource.name
                 ))
             })?)

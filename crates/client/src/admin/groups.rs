@@ -1,4 +1,4 @@
-//! Calls about groups: list, describe, delete, and their offsets.
+//! Admin calls for groups: list, describe, delete, and manage offsets.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,37 +18,37 @@ use crate::client::Keeps;
 use crate::error::{ClientError, Refusal};
 use crate::reach::Purpose;
 
-/// A group in a list.
+/// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupListing {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// `consumer`, `connect`, `sr` or any other text; empty if the group only has offsets.
+    /// `consumer`, `connect`, `sr` or any other string; empty if the group only has offsets.
     pub protocol_type: String,
-    /// Kafka's name of its state, such as `Stable`.
+    /// The group state as Kafka names it, such as `Stable`.
     pub state: String,
     /// `classic`, `consumer`, `share` or `streams`; empty from older brokers.
     pub kind: String,
 }
 
-/// A group in detail.
+/// The result of describing a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// Kafka's name of its state; `Dead` if it does not exist.
+    /// The group state as Kafka names it; `Dead` if the group does not exist.
     pub state: String,
     /// As in [`GroupListing`].
     pub protocol_type: String,
-    /// The assignor that its members use.
+    /// The partition assignor in use.
     pub assignor: String,
-    /// The broker that coordinates it.
+    /// The group coordinator.
     pub coordinator: Node,
-    /// Epoch of the group and of its target assignment, in the consumer protocol.
+    /// The group epoch and the target assignment epoch, in the consumer protocol.
     pub epochs: Option<(i32, i32)>,
-    /// Its members.
+    /// The group members.
     pub members: Vec<GroupMember>,
 }
 
@@ -56,29 +56,29 @@ pub struct GroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupMember {
-    /// Its id, given by the coordinator.
+    /// The member id, assigned by the coordinator.
     pub id: String,
-    /// Its `group.instance.id`, for static members.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Address of its client.
+    /// The client host.
     pub host: String,
-    /// Partitions assigned to it; empty if it is not a consumer.
+    /// The assigned partitions; empty if the member is not a consumer.
     pub assigned: BTreeMap<String, Vec<PartitionIndex>>,
-    /// Additional data in the consumer protocol.
+    /// Details that only the consumer protocol provides.
     pub consumer: Option<ConsumerMember>,
 }
 
-/// Additional data of a member in the consumer protocol.
+/// Member details that only the consumer protocol provides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerMember {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// Its target assignment.
+    /// The member's target assignment.
     pub target: BTreeMap<String, Vec<PartitionIndex>>,
-    /// Whether it uses the consumer protocol itself; `None` from older brokers.
+    /// Whether the member uses the consumer protocol rather than the classic one; `None` from older brokers.
     pub upgraded: Option<bool>,
 }
 
@@ -90,15 +90,15 @@ pub struct GroupOffset {
     pub offset: Offset,
     /// Leader epoch of the last record consumed.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Free text of the client.
+    /// Free-form metadata set by the client.
     pub metadata: String,
 }
 
 impl Admin {
-    /// Lists the groups of all brokers, in the brokers' order.
+    /// Lists the groups of all brokers, in broker order.
     ///
     /// # Errors
-    /// When a broker does not answer or refuses.
+    /// Fails if a broker does not respond or rejects the request.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
         let (mut groups, mut places) = (Vec::<GroupListing>::new(), HashMap::new());
@@ -108,7 +108,7 @@ impl Admin {
             let (response, _) =
                 self.repeat("listing groups", ask, |response| response.error_code).await?;
             Refusal::check(response.error_code, None, || {
-                format!("groups of broker {}", broker.id)
+                format!("groups on broker {}", broker.id)
             })?;
             for group in response.groups {
                 let listing = GroupListing {
@@ -117,7 +117,7 @@ impl Admin {
                     state: group.group_state.as_str().to_owned(),
                     kind: group.group_type.as_str().to_owned(),
                 };
-                // If a group moves meanwhile, two brokers list it; the later result is newer.
+                // If the coordinator changes during the listing, two brokers list the group; the later result wins.
                 let place = *places.entry(listing.id.clone()).or_insert(groups.len());
                 match groups.get_mut(place) {
                     Some(known) => *known = listing,
@@ -128,10 +128,10 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Describes a group, with the consumer protocol (KIP-848) or else the classic one.
+    /// Describes a group with the consumer protocol (KIP-848), falling back to the classic protocol.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses, or the group does not exist.
+    /// Fails if the coordinator does not respond or rejects the request, or the group does not exist.
     pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, ClientError> {
         let ask = || async {
             let (node, connection) =
@@ -173,7 +173,7 @@ impl Admin {
     /// Fetches the committed offsets of a group, by topic and partition.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn group_offsets(
         &self,
         id: &str,
@@ -181,8 +181,8 @@ impl Admin {
         self.offsets_of_group(id, None).await
     }
 
-    /// The same for some partitions, before a consumer starts to read them: waits for open
-    /// transactions, which may commit other offsets (KIP-447).
+    /// Fetches the committed offsets of all partitions, or only of a consumer's `assigned` ones. The latter waits for
+    /// open transactions, which may commit other offsets (KIP-447).
     pub(crate) async fn offsets_of_group(
         &self,
         id: &str,
@@ -227,13 +227,13 @@ impl Admin {
             let response = connection.send_capped(&request, OFFSETS_BY_NAME_MAX, timeout).await?;
             committed_offsets(&response, || format!("offsets of group {id}"))
         };
-        self.client.retry(&format!("offsets of group {id}"), true, ask).await
+        self.client.retry(&format!("fetching the offsets of group {id}"), true, ask).await
     }
 
-    /// Commits offsets for a group without members, which its next members will start from.
+    /// Commits offsets for an empty group; its next members start from them.
     ///
     /// # Errors
-    /// When the coordinator does not answer, or refuses one of them.
+    /// Fails if the coordinator does not respond or rejects any offset.
     pub async fn alter_group_offsets(
         &self,
         id: &str,
@@ -283,10 +283,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Removes a group's offsets in one topic.
+    /// Deletes a group's committed offsets for one topic.
     ///
     /// # Errors
-    /// When the coordinator does not answer, or refuses one of them.
+    /// Fails if the coordinator does not respond or rejects any partition.
     pub async fn delete_group_offsets(
         &self,
         id: &str,
@@ -316,10 +316,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes a group that has no members, with its offsets.
+    /// Deletes an empty group and its offsets.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn delete_group(&self, id: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![Str::from(id)] };
         let ask = || async { self.client.coordinator(id).await?.send(&request).await };
@@ -329,7 +329,7 @@ impl Admin {
         let (response, is_open) = self.repeat(&format!("deleting group {id}"), ask, code).await?;
         let what = || format!("group {id}");
         let result = response.results.first().ok_or_else(|| no_answer(what()))?;
-        // An earlier attempt has deleted it, and its response was lost.
+        // An earlier attempt deleted the group, but its response was lost.
         if is_open && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
@@ -384,7 +384,7 @@ fn member(member: &describe_groups_response::DescribedGroupMember) -> GroupMembe
     }
 }
 
-/// Parses a consumer's assignment: its version, then the message.
+/// Decodes a consumer's assignment: a version followed by the message.
 pub(crate) fn assigned(blob: &bytes::Bytes) -> Option<BTreeMap<String, Vec<PartitionIndex>>> {
     let mut reader = Reader::new(blob.clone());
     let version = reader.i16("version").ok()?;
@@ -397,7 +397,7 @@ pub(crate) fn assigned(blob: &bytes::Bytes) -> Option<BTreeMap<String, Vec<Parti
     Some(topics.collect())
 }
 
-/// The offsets in a response, which has one group or several, depending on the version.
+/// Extracts the offsets from a response, which contains one or several groups, depending on the version.
 fn committed_offsets(
     response: &OffsetFetchResponse,
     what: impl Fn() -> String + Copy,

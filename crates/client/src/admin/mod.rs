@@ -1,8 +1,7 @@
-//! Administrative calls, one file for each kind of resource.
+//! Admin calls, one file per resource type.
 //!
-//! A call returns a result for each item. An outer error means that nothing is known, an inner one
-//! that this item was refused. A call is repeated until its timeout if its response was lost or has
-//! a transient error.
+//! A call returns one result per item. An outer error means that the outcome is unknown; an inner error means that the
+//! item was rejected. A call is retried until its timeout if the response was lost or contains a transient error.
 
 mod acls;
 mod cluster;
@@ -47,26 +46,26 @@ pub use streams::{StreamsGroup, StreamsMember, StreamsTasks, Subtopology};
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{PartitionProducer, TransactionDescription, TransactionListing};
 
-/// Administrative calls on a cluster. Cheap to clone.
+/// An admin client. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,
 }
 
 impl Admin {
-    /// Calls through this client.
+    /// Creates an admin client on top of `client`.
     pub fn new(client: Client) -> Self {
         Self { client }
     }
 
-    /// The client that makes the calls.
+    /// The underlying client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Repeats an idempotent call until its response has no transient error (`code`), or until its
-    /// timeout. Also returns whether an earlier attempt may have been executed without a response:
-    /// then an error such as "already exists" means success.
+    /// Retries an idempotent call until `code` finds no transient error in the response, or until the timeout. Also
+    /// returns whether an earlier attempt may have been applied although its response was lost; in that case an error
+    /// such as "already exists" means success.
     async fn repeat<R, F, W>(
         &self,
         what: &str,
@@ -99,7 +98,7 @@ impl Admin {
         }
     }
 
-    /// [`Self::repeat`] with a request that any broker can handle.
+    /// [`Self::repeat`] for a request that any broker can handle.
     async fn ask<Q: Request>(
         &self,
         what: &str,
@@ -109,14 +108,14 @@ impl Admin {
         self.repeat(what, || self.client.any(request), code).await
     }
 
-    /// The broker's timeout for a change, in milliseconds.
+    /// The broker-side timeout for an operation, in milliseconds.
     fn timeout_ms(&self) -> i32 {
         millis(self.client.options().connection.request_timeout)
     }
 }
 
-/// Whether an error is transient: the responsible node has changed, is busy or is starting. Other
-/// errors that Kafka calls retriable, such as a topic that does not exist, are results.
+/// Whether an error is transient: the responsible node has changed, is busy or is starting. Other errors that Kafka
+/// calls retriable, such as an unknown topic, are returned to the caller.
 fn passes(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -135,7 +134,7 @@ fn passes(code: ErrorCode) -> bool {
     )
 }
 
-/// The first error code; transient ones take precedence.
+/// Picks one non-zero error code, preferring transient errors; 0 if there is none.
 fn first_error(codes: impl IntoIterator<Item = i16>) -> i16 {
     let errors = codes.into_iter().filter(|code| *code != 0);
     let passing = |code: &i16| ErrorCode::from_code(*code).is_some_and(passes);

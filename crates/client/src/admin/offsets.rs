@@ -1,4 +1,4 @@
-//! Calls about offsets of partitions: lookup by position or time, and deletion of old records.
+//! Admin calls for partition offsets: lookup by position or timestamp, and record deletion.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,17 +14,17 @@ use super::{Admin, passes};
 use crate::error::{ClientError, Refusal};
 use crate::tries::{Passing, Tries};
 
-/// Which offset to look up; the numbers are Kafka's `ListOffsetsRequest` timestamps.
+/// The offset to look up; the wire values are the special timestamps of Kafka's `ListOffsetsRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetSpec {
     /// The first available record.
     Earliest,
-    /// The end of the records that consumers can read.
+    /// The offset after the last record that consumers can read.
     Latest,
     /// The record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first record at or after a time.
+    /// The first record at or after a timestamp.
     At(Timestamp),
 }
 
@@ -39,21 +39,21 @@ impl OffsetSpec {
     }
 }
 
-/// Result of a lookup.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetAt {
-    /// The offset; `None` if there is no record at or after the time.
+    /// The offset; `None` if there is no record at or after the timestamp.
     pub offset: Option<Offset>,
-    /// The record's timestamp, for a lookup by time.
+    /// The record's timestamp, for a lookup by timestamp.
     pub timestamp: Option<Timestamp>,
 }
 
 impl Admin {
-    /// Looks up offsets at the leaders of the partitions.
+    /// Looks up offsets at the partition leaders.
     ///
     /// # Errors
-    /// When the topic or a leader cannot be found; the inner results are for each partition.
+    /// Fails if the topic or a leader is not found. The inner results are per partition.
     pub async fn list_offsets(
         &self,
         topic: &str,
@@ -91,11 +91,10 @@ impl Admin {
         self.at_leaders("looking up offsets", topic, partitions, ask).await
     }
 
-    /// Deletes the records before an offset in each partition; `None` deletes all. Returns the new
-    /// first offsets.
+    /// Deletes the records before an offset in each partition; `None` deletes all. Returns the new log start offsets.
     ///
     /// # Errors
-    /// As [`Self::list_offsets`].
+    /// See [`Self::list_offsets`].
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -132,7 +131,7 @@ impl Admin {
         self.at_leaders("deleting records", topic, &indexes, ask).await
     }
 
-    /// Sends requests to the leaders of partitions, and repeats them after transient errors.
+    /// Sends requests to the partition leaders, and retries after transient errors.
     async fn at_leaders<T, F, W>(
         &self,
         what: &str,
@@ -210,5 +209,5 @@ impl Admin {
     }
 }
 
-/// Result for each partition.
+/// Results by partition.
 type Answers<T> = BTreeMap<PartitionIndex, Result<T, Refusal>>;

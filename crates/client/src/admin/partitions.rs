@@ -1,4 +1,4 @@
-//! Calls about partitions: reassignments, leader elections, and moves between log directories.
+//! Admin calls for partitions: reassignments, leader elections, and moves between log directories.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,17 @@ use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::node_ids;
 
-/// A partition by the name of its topic.
+/// A topic name and a partition index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// Name of its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
 impl TopicPartition {
-    /// The partition of this topic and number.
+    /// Creates a topic partition.
     pub fn new(topic: impl Into<String>, partition: PartitionIndex) -> Self {
         Self { topic: topic.into(), partition }
     }
@@ -46,20 +46,20 @@ impl std::fmt::Display for TopicPartition {
 pub struct Reassignment {
     /// The partition.
     pub partition: TopicPartition,
-    /// Brokers with a replica, old and new.
+    /// All replicas, both original and target.
     pub replicas: Vec<NodeId>,
-    /// Brokers that get a replica.
+    /// Replicas being added.
     pub adding: Vec<NodeId>,
-    /// Brokers whose replica will be removed.
+    /// Replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
-/// Kind of a leader election.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica, if it is in sync.
+    /// Elects the first replica, if it is in sync.
     Preferred,
-    /// Any live replica if there is no leader; records that only other replicas have are lost.
+    /// Elects any live replica if there is no leader; records that exist only on other replicas are lost.
     Unclean,
 }
 
@@ -67,10 +67,10 @@ pub enum Election {
 pub type PartitionOutcome = (TopicPartition, Result<(), Refusal>);
 
 impl Admin {
-    /// Lists reassignments in progress, of these partitions or of all, sorted by partition.
+    /// Lists the reassignments in progress for the given partitions, or for all, sorted by partition.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn list_reassignments(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -104,12 +104,11 @@ impl Admin {
         Ok(moving)
     }
 
-    /// Assigns new replicas to partitions; `None` cancels the current reassignment. Returns when
-    /// the reassignments have begun. `factor_may_change` allows a different number of replicas
-    /// (KIP-860).
+    /// Assigns new replicas to partitions; `None` cancels the current reassignment. Returns once the reassignments have
+    /// started. `factor_may_change` allows the replication factor to change (KIP-860).
     ///
     /// # Errors
-    /// When no broker answers or it refuses; the inner results are for each partition.
+    /// Fails if no broker responds or the request is rejected. The inner results are per partition.
     pub async fn alter_reassignments(
         &self,
         targets: &[(TopicPartition, Option<Vec<NodeId>>)],
@@ -130,7 +129,7 @@ impl Admin {
         };
         let ask = || async { self.decider().await?.send(&request).await };
         let (response, _) =
-            self.repeat("changing reassignments", ask, |response| response.error_code).await?;
+            self.repeat("altering reassignments", ask, |response| response.error_code).await?;
         let message = response.error_message.as_deref();
         Refusal::check(response.error_code, message, || "reassignments".to_owned())?;
         let answers: Answers<'_> = response
@@ -146,10 +145,10 @@ impl Admin {
         Ok(targets.iter().map(|(one, _)| outcome(one, &answers)).collect())
     }
 
-    /// Elects leaders for these partitions, or for all that need an election.
+    /// Elects leaders for the given partitions, or for all that need an election.
     ///
     /// # Errors
-    /// When no broker answers or it refuses; the inner results are for each partition.
+    /// Fails if no broker responds or the request is rejected. The inner results are per partition.
     pub async fn elect_leaders(
         &self,
         election: Election,
@@ -187,10 +186,10 @@ impl Admin {
         Ok(outcomes.collect())
     }
 
-    /// Eligible leader replicas (KIP-966) of the partitions of a topic.
+    /// Returns the eligible leader replicas (KIP-966) of a topic's partitions.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn eligible_leaders(
         &self,
         topic: &str,
@@ -221,10 +220,10 @@ impl Admin {
         }
     }
 
-    /// Moves replicas of a broker into these of its log directories.
+    /// Moves a broker's replicas to the given log directories.
     ///
     /// # Errors
-    /// When the broker does not answer; the inner results are for each replica.
+    /// Fails if the broker does not respond. The inner results are per replica.
     pub async fn move_replicas_to_dirs(
         &self,
         broker: NodeId,
@@ -258,8 +257,8 @@ impl Admin {
 }
 
 impl Admin {
-    /// A connection for requests that the controller handles: to any broker, which forwards them,
-    /// or, with controllers as bootstrap addresses, to the active one.
+    /// Returns a connection for controller requests: to any broker, which forwards them, or to the active controller
+    /// when bootstrapping from controllers.
     async fn decider(&self) -> Result<Connection, ClientError> {
         let of_controllers = self.client.options().controllers;
         let active =
@@ -283,7 +282,7 @@ fn outcome(one: &TopicPartition, answers: &Answers<'_>) -> PartitionOutcome {
     (one.clone(), result)
 }
 
-/// Items by topic, sorted by name.
+/// Groups items by topic, sorted by topic name.
 fn by_topic<'a, T>(
     items: impl Iterator<Item = (&'a TopicPartition, T)>,
 ) -> BTreeMap<&'a str, Vec<T>> {

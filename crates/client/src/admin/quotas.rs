@@ -1,4 +1,4 @@
-//! Quotas of clients.
+//! Admin calls for client quotas.
 
 use ottla_codec::Str;
 use ottla_protocol::{
@@ -10,7 +10,7 @@ use super::Admin;
 use super::topics::no_answer;
 use crate::error::{ClientError, Refusal};
 
-/// Type of a quota entity; an entity has each type at most once.
+/// The type of a quota entity component; an entity contains each type at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaType {
     /// A user, by principal.
@@ -22,7 +22,7 @@ pub enum QuotaType {
 }
 
 impl QuotaType {
-    /// Its name in requests.
+    /// The name used in requests.
     pub const fn name(self) -> &'static str {
         match self {
             Self::User => "user",
@@ -32,14 +32,14 @@ impl QuotaType {
     }
 }
 
-/// Filter for the names of one type.
+/// A filter on the entity names of one type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// This name.
+    /// Matches this name.
     Exact(String),
-    /// The default for names without a quota.
+    /// Matches the default entity, which applies to names without their own quota.
     Default,
-    /// All names.
+    /// Matches any name.
     Any,
 }
 
@@ -47,18 +47,17 @@ pub enum QuotaMatch {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ClientQuotas {
-    /// Types (`user`, `client-id`, `ip`) with their names; `None` stands for the default.
+    /// Entity types (`user`, `client-id`, `ip`) and names; `None` means the default entity.
     pub entity: Vec<(String, Option<String>)>,
-    /// Keys and values.
+    /// Quota keys and values.
     pub values: Vec<(String, f64)>,
 }
 
 impl Admin {
-    /// Describes the quotas of matching entities; `strict` excludes those with other types than in
-    /// the filter.
+    /// Describes the quotas of matching entities; `strict` excludes entities with types that are not in the filter.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_client_quotas(
         &self,
         filter: &[(QuotaType, QuotaMatch)],
@@ -93,11 +92,11 @@ impl Admin {
         Ok(found.collect())
     }
 
-    /// Changes quotas of one entity, given by types and names (`None` stands for the default); a
-    /// value of `None` removes a quota.
+    /// Alters the quotas of one entity, given as types and names (`None` means the default entity). A value of `None`
+    /// removes a quota.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn alter_client_quotas(
         &self,
         entity: &[(QuotaType, Option<&str>)],
@@ -123,7 +122,7 @@ impl Admin {
         let code = |response: &AlterClientQuotasResponse| {
             response.entries.first().map_or(0, |entry| entry.error_code)
         };
-        let (response, _) = self.ask("changing quotas", &request, code).await?;
+        let (response, _) = self.ask("altering quotas", &request, code).await?;
         let what = || "quotas".to_owned();
         let entry = response.entries.first().ok_or_else(|| no_answer(what()))?;
         Ok(Refusal::check(entry.error_code, entry.error_message.as_deref(), what)?)

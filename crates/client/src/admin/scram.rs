@@ -1,6 +1,6 @@
-//! SCRAM credentials of users (KIP-554): describe, set, delete.
+//! Admin calls for SCRAM credentials (KIP-554): describe, set, delete.
 //!
-//! The password is not sent: it is salted and hashed here.
+//! The password is never sent: the client salts and hashes it.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 use super::{Admin, first_error};
 use crate::error::{ClientError, Refusal};
 
-/// A mechanism of crate `auth`, or one that a newer broker reports.
+/// A SCRAM mechanism of the `auth` crate, or an unknown one reported by a newer broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScramMechanism {
@@ -45,7 +45,7 @@ impl ScramMechanism {
         self.definition().map_or(0, ottla_auth::ScramMechanism::code)
     }
 
-    /// Its name, as Kafka's tools print it.
+    /// The mechanism name, as Kafka's tools print it.
     pub const fn name(self) -> &'static str {
         match self.definition() {
             Some(mechanism) => mechanism.name(),
@@ -54,7 +54,7 @@ impl ScramMechanism {
     }
 
     fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Result<Bytes, ClientError> {
-        let unknown = || ClientError::Invalid("an unknown SCRAM mechanism".to_owned());
+        let unknown = || ClientError::Invalid("unknown SCRAM mechanism".to_owned());
         let mechanism = self.definition().ok_or_else(unknown)?;
         Ok(mechanism.salted_password(password, salt, iterations).into())
     }
@@ -70,7 +70,7 @@ pub struct ScramCredential {
     pub iterations: i32,
 }
 
-/// A change of a user's credentials.
+/// A change to a user's credentials.
 #[derive(Clone, Copy)]
 pub enum ScramAlteration<'a> {
     /// Removes the credential of this mechanism.
@@ -103,10 +103,10 @@ impl fmt::Debug for ScramAlteration<'_> {
 }
 
 impl Admin {
-    /// Describes the credentials of these users, or of all; users without credentials are omitted.
+    /// Describes the credentials of the given users, or of all; users without credentials are omitted.
     ///
     /// # Errors
-    /// When no broker answers or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_scram_credentials(
         &self,
         users: &[&str],
@@ -138,10 +138,10 @@ impl Admin {
         Ok(described.collect())
     }
 
-    /// Changes credentials of one user.
+    /// Alters the credentials of one user.
     ///
     /// # Errors
-    /// When a password is empty, and when no broker answers or it refuses.
+    /// Fails if a password is empty, no broker responds, or the request is rejected.
     pub async fn alter_scram_credentials(
         &self,
         user: &str,
@@ -172,7 +172,7 @@ impl Admin {
         let code = |response: &AlterUserScramCredentialsResponse| {
             first_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.ask("changing SCRAM credentials", &request, code).await?;
+        let (response, _) = self.ask("altering SCRAM credentials", &request, code).await?;
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
             Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -181,7 +181,7 @@ impl Admin {
     }
 }
 
-/// The broker only gets the hash, so it cannot detect an empty password.
+/// The broker receives only the hash, so it cannot detect an empty password.
 fn no_password(user: &str) -> Refusal {
     Refusal {
         what: format!("SCRAM credentials of {user}"),
@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn passwords_are_salted_as_everywhere() {
-        // The salt and password of RFC 7677's example; the results are Python's `hashlib.pbkdf2_hmac`.
+        // The salt and password are from the example in RFC 7677; the expected values are from Python's
+        // `hashlib.pbkdf2_hmac`.
         let check = |mechanism: ScramMechanism, salt: &[u8], expected: &str| {
             let salted = mechanism.salted(b"pencil", salt, 4096).unwrap();
             let hex: String = salted.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -1,4 +1,4 @@
-//! Calls about share groups (KIP-932). They are listed and deleted like other groups.
+//! Admin calls for share groups (KIP-932). Listing and deleting work as for other groups.
 
 use std::collections::BTreeMap;
 
@@ -27,40 +27,40 @@ use crate::group::new_member_id;
 use crate::reach::Purpose;
 use crate::share::Acknowledgement;
 
-/// How far a share group is in a partition.
+/// A share group's progress in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareOffset {
-    /// All records before it are done.
+    /// The share-partition start offset; all records before it are acknowledged or archived.
     pub start: Offset,
-    /// The records after it that are not done; `None` if the broker cannot tell.
+    /// The number of unprocessed records from the start offset on; `None` if the broker does not report it.
     pub lag: Option<u64>,
-    /// The epoch of the leader that has last read the group's state.
+    /// The epoch of the leader that last read the share-partition state.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// The records of a partition that a share group has got and is not done with.
+/// The in-flight records of a share-partition: delivered, but not yet acknowledged or archived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InFlight {
-    /// Their number.
+    /// The number of in-flight records.
     pub records: u64,
-    /// The oldest, which holds up the start offset.
+    /// The oldest in-flight offset, which keeps the start offset from advancing.
     pub oldest: Offset,
-    /// How often it was delivered.
+    /// The delivery count of the oldest record.
     pub deliveries: u16,
-    /// The member that holds it, if one does.
+    /// The member that has acquired the oldest record, if any.
     pub holder: Option<String>,
 }
 
-/// The session epoch of Ottla's requests about records in flight.
+/// The share session epoch that marks Ottla's admin requests for in-flight records.
 const OVERSIGHT: i32 = -2;
 
 impl Admin {
-    /// Describes a share group; `None` if there is none of this id, or the cluster has no share groups.
+    /// Describes a share group; `None` if no share group has this id or the cluster does not support share groups.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn describe_share_group(
         &self,
         id: &str,
@@ -101,17 +101,17 @@ impl Admin {
         self.client.retry(&format!("describing group {id}"), true, ask).await
     }
 
-    /// Where a share group is in the partitions that it has begun to read.
+    /// Returns a share group's offsets in the partitions that it has started to consume.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn share_group_offsets(
         &self,
         id: &str,
     ) -> Result<BTreeMap<(String, PartitionIndex), ShareOffset>, ClientError> {
         let group = DescribeShareGroupOffsetsRequestGroup { group_id: Str::from(id), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
-        let what = || format!("offsets of group {id}");
+        let what = || format!("fetching the offsets of group {id}");
         let ask = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
@@ -139,10 +139,12 @@ impl Admin {
         self.client.retry(&what(), true, ask).await
     }
 
-    /// The records in flight of those of these partitions that have any. Only Ottla's brokers tell them.
+    /// Returns the in-flight records of the given partitions, omitting partitions without any. Only Ottla brokers
+    /// support this.
     ///
     /// # Errors
-    /// When a leader does not answer or refuses; Kafka's refuse with `SHARE_SESSION_NOT_FOUND`.
+    /// Fails if a leader does not respond or rejects the request. Kafka brokers reject it with
+    /// `SHARE_SESSION_NOT_FOUND`.
     pub async fn records_in_flight(
         &self,
         id: &str,
@@ -165,7 +167,7 @@ impl Admin {
                 ..Default::default()
             };
             let response = self.client.node(leader).await?.send(&request).await?;
-            let what = || format!("records in flight of group {id} in {topic}");
+            let what = || format!("in-flight records of group {id} in {topic}");
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
             for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
@@ -175,11 +177,11 @@ impl Admin {
         Ok(all)
     }
 
-    /// Takes a record in flight from the member that holds it, if one does. It is delivered again, or with `archives`
-    /// treated as rejected. Only Ottla's brokers do that.
+    /// Releases an in-flight record for redelivery, even if a member has acquired it. With `archives`, the record is
+    /// archived as if rejected instead. Only Ottla brokers support this.
     ///
     /// # Errors
-    /// As [`Self::records_in_flight`], and when the record is not in flight.
+    /// See [`Self::records_in_flight`]. Also fails if the record is not in flight.
     pub async fn overrule_record(
         &self,
         id: &str,
@@ -213,10 +215,10 @@ impl Admin {
             .try_for_each(|it| Refusal::check(it.error_code, it.error_message.as_deref(), what))?)
     }
 
-    /// Lets a share group without members start over at these offsets; it forgets what it has done after them.
+    /// Resets an empty share group to these start offsets, and discards its delivery state after them.
     ///
     /// # Errors
-    /// When its coordinator does not answer, or refuses one of them.
+    /// Fails if the coordinator does not respond or rejects any offset.
     pub async fn alter_share_group_offsets(
         &self,
         id: &str,
@@ -234,7 +236,7 @@ impl Admin {
         });
         let request =
             AlterShareGroupOffsetsRequest { group_id: Str::from(id), topics: topics.collect() };
-        let what = || format!("offsets of group {id}");
+        let what = || format!("altering the offsets of group {id}");
         let ask = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
@@ -246,10 +248,10 @@ impl Admin {
         self.client.retry(&what(), true, ask).await
     }
 
-    /// Removes all that a share group without members knows of a topic.
+    /// Deletes an empty share group's state for a topic.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn delete_share_group_offsets(
         &self,
         id: &str,
@@ -257,7 +259,7 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: Str::from(topic) }];
         let request = DeleteShareGroupOffsetsRequest { group_id: Str::from(id), topics };
-        let what = || format!("offsets of group {id} in {topic}");
+        let what = || format!("deleting the offsets of group {id} in {topic}");
         let ask = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;

@@ -1,4 +1,4 @@
-//! Calls about streams groups (KIP-1071). They are listed and deleted like other groups, and have offsets like them.
+//! Admin calls for streams groups (KIP-1071). Listing, deleting and offsets work as for other groups.
 
 use std::collections::BTreeMap;
 
@@ -18,23 +18,23 @@ use crate::reach::Purpose;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroup {
-    /// As other groups are described; a member's partitions are those that its active tasks read.
+    /// The generic group description; a member's partitions are the inputs of its active tasks.
     pub group: GroupDescription,
-    /// The parts of its topology, by id.
+    /// The subtopologies, by id.
     pub subtopologies: BTreeMap<String, Subtopology>,
-    /// More about its members, in their order.
+    /// Streams-specific member details, in the same order as `group.members`.
     pub members: Vec<StreamsMember>,
 }
 
-/// The topics of a part of a topology.
+/// The topics of a subtopology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subtopology {
-    /// The topics of others that it reads.
+    /// The external source topics.
     pub sources: Vec<String>,
-    /// The repartition topics that it reads.
+    /// The repartition source topics.
     pub repartitions: Vec<String>,
-    /// The topics that keep its state.
+    /// The state changelog topics.
     pub changelogs: Vec<String>,
 }
 
@@ -42,35 +42,36 @@ pub struct Subtopology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsMember {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// Epoch of its topology.
+    /// The member's topology epoch.
     pub topology_epoch: i32,
-    /// The instance of the application that it belongs to.
+    /// The process id of the application instance.
     pub process: String,
-    /// The tasks that it has.
+    /// The current task assignment.
     pub tasks: StreamsTasks,
-    /// Those that it should have.
+    /// The target task assignment.
     pub target: StreamsTasks,
 }
 
-/// Partitions by subtopology.
+/// A member's tasks, as partitions by subtopology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsTasks {
-    /// It processes their records.
+    /// Active tasks, which process records.
     pub active: BTreeMap<String, Vec<PartitionIndex>>,
-    /// It keeps copies of their state.
+    /// Standby tasks, which keep a copy of the state.
     pub standby: BTreeMap<String, Vec<PartitionIndex>>,
-    /// It builds up their state.
+    /// Warm-up tasks, which are restoring state.
     pub warmup: BTreeMap<String, Vec<PartitionIndex>>,
 }
 
 impl Admin {
-    /// Describes a streams group; `None` if there is none of this id, or the cluster has no streams groups.
+    /// Describes a streams group; `None` if no streams group has this id or the cluster does not support streams
+    /// groups.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn describe_streams_group(
         &self,
         id: &str,

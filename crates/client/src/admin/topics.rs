@@ -1,4 +1,4 @@
-//! Calls about topics: create, delete, add partitions.
+//! Admin calls for topics: create, delete, add partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ use crate::tries::{Passing, Tries};
 /// A topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
     /// Number of partitions; `None` uses the broker's `num.partitions` (KIP-464).
     pub partitions: Option<u32>,
-    /// Number of replicas; `None` uses the broker's `default.replication.factor`.
+    /// Replication factor; `None` uses the broker's `default.replication.factor`.
     pub replication_factor: Option<u16>,
-    /// Replicas of each partition, instead of the two numbers.
+    /// An explicit replica assignment per partition, instead of `partitions` and `replication_factor`.
     pub assignment: Vec<Vec<NodeId>>,
     /// Configs that differ from the defaults.
     pub configs: Vec<(String, String)>,
@@ -33,22 +33,22 @@ pub struct NewTopic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CreatedTopic {
-    /// Its id; zero if it was only validated.
+    /// The topic id; zero if the topic was only validated.
     pub id: Uuid,
     /// Number of partitions, if the broker reported it.
     pub partitions: Option<u32>,
-    /// Number of replicas, if the broker reported it.
+    /// Replication factor, if the broker reported it.
     pub replication_factor: Option<u16>,
 }
 
 impl Admin {
     /// Creates topics, or only validates the request.
     ///
-    /// If a response is lost, the request is repeated. The error "already exists" may then be due
-    /// to the first attempt, so the topic counts as created if it did not exist before.
+    /// If a response is lost, the request is retried. An "already exists" error may then stem from the first attempt,
+    /// so the topic is reported as created if it did not exist before.
     ///
     /// # Errors
-    /// When no broker answers; the inner results are for each topic, in the order asked.
+    /// Fails if no broker responds. The inner results are per topic, in request order.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -60,7 +60,7 @@ impl Admin {
         let mut results: BTreeMap<&str, Result<CreatedTopic, Refusal>> = BTreeMap::new();
         let mut is_open = false;
         loop {
-            // Only topics with a transient error are requested again.
+            // Only topics with a transient error are retried.
             let waits = |name: &str| match results.get(name) {
                 Some(Err(refusal)) => passes(refusal.code),
                 Some(Ok(_)) => false,
@@ -106,14 +106,15 @@ impl Admin {
         Ok(topics.iter().map(answer).collect())
     }
 
-    /// The topics that do not exist yet, if brokers are asked; controllers cannot tell.
+    /// Returns the topics that do not exist yet. Empty when bootstrapping from controllers, which do not serve topic
+    /// metadata.
     async fn missing<'a>(&self, topics: &'a [NewTopic]) -> Result<BTreeSet<&'a str>, ClientError> {
         if self.client.options().controllers {
             return Ok(BTreeSet::new());
         }
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
         let ask = || self.client.metadata(Some(&names), false);
-        let (known, _) = self.repeat("looking for topics", ask, |_| 0).await?;
+        let (known, _) = self.repeat("checking whether topics exist", ask, |_| 0).await?;
         let unknown = ErrorCode::UnknownTopicOrPartition;
         let is_missing = |name: &&str| {
             let error = known.topic(name).and_then(|topic| topic.error.as_ref());
@@ -122,7 +123,7 @@ impl Admin {
         Ok(names.into_iter().filter(is_missing).collect())
     }
 
-    /// The topic if an earlier attempt has created it, with the requested properties.
+    /// Returns the topic if an earlier attempt created it with the requested partition count and replication factor.
     async fn as_created(&self, topic: &NewTopic) -> Option<CreatedTopic> {
         let known = self.client.refreshed_topic(&topic.name, false).await.ok()?;
         let partitions = u32::try_from(known.partitions.len()).ok();
@@ -133,11 +134,10 @@ impl Admin {
         is_so.then_some(CreatedTopic { id: known.id, partitions, replication_factor })
     }
 
-    /// Deletes topics by name. A topic that does not exist counts as deleted if the response to an
-    /// earlier attempt was lost.
+    /// Deletes topics by name. A missing topic is reported as deleted if the response to an earlier attempt was lost.
     ///
     /// # Errors
-    /// As [`Self::create_topics`].
+    /// See [`Self::create_topics`].
     pub async fn delete_topics(
         &self,
         names: &[&str],
@@ -176,10 +176,10 @@ impl Admin {
         Ok(names.iter().map(answer).collect())
     }
 
-    /// Increases the number of partitions of a topic to `count`, or only validates the request.
+    /// Increases a topic's partition count to `count`, or only validates the request.
     ///
     /// # Errors
-    /// When no broker answers or the change is refused.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn create_partitions(
         &self,
         topic: &str,
@@ -187,7 +187,7 @@ impl Admin {
         validate_only: bool,
     ) -> Result<(), ClientError> {
         let wire = i32::try_from(count)
-            .map_err(|_| ClientError::Invalid(format!("{count} partitions are too many")))?;
+            .map_err(|_| ClientError::Invalid(format!("partition count {count} is too large")))?;
         let request = CreatePartitionsRequest {
             topics: vec![create_partitions_request::CreatePartitionsTopic {
                 name: Str::from(topic),
@@ -206,7 +206,7 @@ impl Admin {
         self.client.forget_topic(topic);
         let checked = Refusal::check(found.error_code, found.error_message.as_deref(), what);
         if is_open && found.error_code == ErrorCode::InvalidPartitions.code() {
-            // An earlier attempt has added them, and its response was lost.
+            // An earlier attempt may have added the partitions, and its response was lost.
             let known = self.client.refreshed_topic(topic, false).await?;
             if u32::try_from(known.partitions.len()) == Ok(count) {
                 return Ok(());
@@ -216,7 +216,7 @@ impl Admin {
     }
 }
 
-/// The result for one topic.
+/// Extracts the result for one topic.
 fn created(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, Refusal> {
     let what = || format!("topic {name}");
     let found = response.topics.iter().find(|result| *result.name == *name);
@@ -254,7 +254,7 @@ pub(super) fn no_answer(what: String) -> Refusal {
     Refusal {
         what,
         code: ErrorCode::UnknownServerError,
-        message: Some("the broker did not answer for it".to_owned()),
+        message: Some("missing from the broker's response".to_owned()),
     }
 }
 

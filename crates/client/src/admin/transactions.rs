@@ -1,4 +1,4 @@
-//! Calls about transactions: list, describe, and abort those that hang (KIP-664).
+//! Admin calls for transactions: list, describe, and abort hanging transactions (KIP-664).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,39 +17,39 @@ use crate::client::Keeps;
 use crate::error::{ClientError, Refusal};
 use crate::reach::Purpose;
 
-/// A transactional id in a list.
+/// An entry in the list of transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionListing {
     /// The transactional id.
     pub id: String,
-    /// Its producer.
+    /// The producer id.
     pub producer: ProducerId,
-    /// Kafka's name of its state, such as `Ongoing`.
+    /// The transaction state as Kafka names it, such as `Ongoing`.
     pub state: String,
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: NodeId,
 }
 
-/// A transactional id in detail.
+/// The result of describing a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionDescription {
     /// The transactional id.
     pub id: String,
-    /// Kafka's name of its state, such as `Ongoing`.
+    /// The transaction state as Kafka names it, such as `Ongoing`.
     pub state: String,
-    /// Its producer.
+    /// The producer id.
     pub producer: ProducerId,
     /// The producer's epoch.
     pub epoch: ProducerEpoch,
     /// Transaction timeout.
     pub timeout: Duration,
-    /// Start of the transaction; `None` if there was none.
+    /// Start time of the transaction; `None` if none has started.
     pub started: Option<Timestamp>,
     /// Partitions of the transaction that have no marker yet.
     pub partitions: Vec<TopicPartition>,
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: NodeId,
 }
 
@@ -57,22 +57,22 @@ pub struct TransactionDescription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionProducer {
-    /// The producer.
+    /// The producer id.
     pub producer: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// Coordinator epoch of its last transaction marker in the partition; -1 if there is none.
+    /// Coordinator epoch of the producer's last transaction marker in the partition; -1 if there is none.
     pub coordinator_epoch: i32,
-    /// Time of its last write.
+    /// Timestamp of the producer's last write.
     pub last: Timestamp,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
-    /// Sequence number of its last record; -1 if there is none.
+    /// Sequence number of the producer's last record; -1 if there is none.
     pub last_sequence: i32,
 }
 
 impl PartitionProducer {
-    /// A producer of which only as much is known as [`Admin::abort_in_partition`] needs.
+    /// Creates a producer state with only the fields that [`Admin::abort_in_partition`] needs.
     pub fn new(producer: ProducerId, epoch: ProducerEpoch, coordinator_epoch: i32) -> Self {
         Self {
             producer,
@@ -89,15 +89,16 @@ impl Admin {
     /// Lists the transactional ids of all brokers.
     ///
     /// # Errors
-    /// When a broker does not answer or refuses.
+    /// Fails if a broker does not respond or rejects the request.
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         self.find_transactions(None, None).await
     }
 
-    /// As [`Self::list_transactions`], only those that began longer ago than `age` and whose ids match `pattern`.
+    /// Like [`Self::list_transactions`], but lists only transactions that are older than `age` and whose ids match
+    /// `pattern`.
     ///
     /// # Errors
-    /// When a broker does not answer or refuses.
+    /// Fails if a broker does not respond or rejects the request.
     pub async fn find_transactions(
         &self,
         age: Option<Duration>,
@@ -115,14 +116,14 @@ impl Admin {
             let ask = || async { self.client.node(broker.id).await?.send(&request).await };
             let (response, _) =
                 self.repeat("listing transactions", ask, |response| response.error_code).await?;
-            let what = || format!("transactions of broker {}", broker.id);
+            let what = || format!("transactions on broker {}", broker.id);
             Refusal::check(response.error_code, None, what)?;
             for found in response.transaction_states {
                 let Some(producer) = ProducerId::from_wire(found.producer_id) else { continue };
                 let id = found.transactional_id.as_str().to_owned();
                 let state = found.transaction_state.as_str().to_owned();
                 let coordinator = broker.id;
-                // If an id moves meanwhile, two brokers list it; the later result is newer.
+                // If the coordinator changes during the listing, two brokers list the id; the later result wins.
                 all.insert(id.clone(), TransactionListing { id, producer, state, coordinator });
             }
         }
@@ -132,7 +133,7 @@ impl Admin {
     /// Describes a transactional id.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses, or the id does not exist.
+    /// Fails if the coordinator does not respond or rejects the request, or the id does not exist.
     pub async fn describe_transaction(
         &self,
         id: &str,
@@ -171,7 +172,7 @@ impl Admin {
     /// Describes the producers with state in a partition.
     ///
     /// # Errors
-    /// When its leader does not answer or refuses.
+    /// Fails if the leader does not respond or rejects the request.
     pub async fn partition_producers(
         &self,
         partition: &TopicPartition,
@@ -179,10 +180,10 @@ impl Admin {
         self.replica_producers(partition, None).await
     }
 
-    /// As [`Self::partition_producers`], as the replica on `broker` knows them; without one the leader is asked.
+    /// Like [`Self::partition_producers`], but queries the replica on `broker`; `None` queries the leader.
     ///
     /// # Errors
-    /// When the broker does not answer or refuses.
+    /// Fails if the broker does not respond or rejects the request.
     pub async fn replica_producers(
         &self,
         partition: &TopicPartition,
@@ -219,14 +220,14 @@ impl Admin {
             });
             Ok(producers.collect())
         };
-        self.client.retry(&format!("producers of {partition}"), true, ask).await
+        self.client.retry(&format!("describing the producers of {partition}"), true, ask).await
     }
 
-    /// Aborts a producer's transaction in one partition, without its coordinator. Only for
-    /// transactions that no coordinator ends any more.
+    /// Aborts a producer's transaction in one partition, bypassing the coordinator. Use it only for hanging
+    /// transactions.
     ///
     /// # Errors
-    /// When the leader does not answer or refuses.
+    /// Fails if the leader does not respond or rejects the request.
     pub async fn abort_in_partition(
         &self,
         partition: &TopicPartition,
@@ -255,7 +256,7 @@ impl Admin {
     /// Fences the producer of a transactional id, and aborts its open transaction.
     ///
     /// # Errors
-    /// When its coordinator does not answer or refuses.
+    /// Fails if the coordinator does not respond or rejects the request.
     pub async fn fence_producer(&self, id: &str) -> Result<(), ClientError> {
         let ask = || async {
             let (_, connection) =

@@ -1,4 +1,4 @@
-//! Extracts the records from one partition's part of a Fetch response.
+//! Extracts the records from one partition of a Fetch response.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{ConsumedRecord, Partition};
 use crate::aborted::Aborted;
 use crate::error::ClientError;
 
-/// Adds the records from `next` on, and moves `next` after the last valid batch.
+/// Appends the records from offset `next` on, and advances `next` past the last valid batch.
 pub(super) fn read(
     of: &Partition,
     partition: PartitionData,
@@ -29,7 +29,7 @@ pub(super) fn read(
         let batch = batch.map_err(|error| invalid(error.to_string()))?;
         let whole = records.len();
         if let Err(reason) = read_batch(of, &batch, *next, &mut aborted, limits, records) {
-            // Drop the records of an incomplete batch, which will be read again.
+            // Drop the records of the partially decoded batch; it will be fetched again.
             records.truncate(whole);
             return Err(invalid(reason));
         }
@@ -38,7 +38,7 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Adds the records of one batch from `next` on.
+/// Appends the records of one batch from offset `next` on.
 pub(crate) fn read_batch(
     (topic, index): &Partition,
     batch: &Batch,

@@ -1,4 +1,5 @@
-//! A fetch session with one broker (KIP-227): a request names only the partitions that have changed since the last.
+//! A fetch session with one broker (KIP-227): an incremental request lists only the partitions that changed since the
+//! previous request.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +12,19 @@ use super::{ConsumerOptions, Partition};
 use crate::admin::millis;
 use crate::connection::Connection;
 
-/// Partitions of a fetch, with their offsets.
+/// The partitions of a fetch, with their fetch offsets.
 pub(super) type Wanted = BTreeMap<Partition, Offset>;
 
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// `None` while a fetch has it.
+    /// `None` while a fetch task owns the connection.
     pub(super) connection: Option<Connection>,
     pub(super) is_busy: bool,
-    /// Whether the broker may know something else than `asked`, or must tell about every partition again.
+    /// Whether the next fetch must be a full one: the broker's session may differ from `asked`, or every partition must
+    /// be reported again.
     pub(super) is_stale: bool,
     pub(super) asked: Wanted,
-    /// 0 if the broker keeps no session.
+    /// 0 if the broker has not created a session.
     id: i32,
     epoch: i32,
     full_fetches: usize,
@@ -32,7 +34,7 @@ impl Session {
     pub(super) fn request(&mut self, wanted: Wanted, options: &ConsumerOptions) -> FetchRequest {
         let is_full = std::mem::take(&mut self.is_stale) || self.id == 0;
         let before = std::mem::replace(&mut self.asked, wanted);
-        // Epoch 0 also ends the old session.
+        // Epoch 0 also closes the previous session.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
         let mut request = FetchRequest {
             max_wait_ms: millis(options.max_wait),
@@ -50,7 +52,7 @@ impl Session {
             .filter(|(key, next)| is_full || before.get(key) != Some(next))
             .collect();
         if self.id == 0 {
-            // Without a session the broker fills a response from the front, so the partitions take turns there.
+            // Without a session the broker fills the response in request order, so rotate the partitions for fairness.
             let turn = self.full_fetches.checked_rem(changed.len()).unwrap_or_default();
             changed.rotate_left(turn);
             self.full_fetches += 1;
@@ -81,7 +83,7 @@ impl Session {
         request
     }
 
-    /// Takes the id from a response.
+    /// Stores the session id from a response.
     pub(super) fn answered(&mut self, id: i32) {
         self.id = id;
     }

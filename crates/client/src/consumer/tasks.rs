@@ -1,4 +1,4 @@
-//! Background tasks of a consumer: fetches, metadata requests and lookups of offsets.
+//! A consumer's background tasks: fetches, metadata refreshes and offset lookups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Groups a topic's partitions by leader. Returns true if its metadata must be fetched again.
+    /// Groups a topic's partitions by the broker to fetch from. Returns true if the topic's metadata must be refreshed.
     fn lead(
         &mut self,
         topic: &Arc<str>,
@@ -86,7 +86,7 @@ impl Consumer {
                     let node = near.map_or(leader, |(node, _)| node);
                     let session = self.sessions.entry(node).or_default();
                     if !session.is_busy {
-                        // In a session the broker does not repeat an end that has not moved.
+                        // In an incremental fetch, the broker does not repeat an unchanged high watermark.
                         session.is_stale |=
                             at.high_watermark.is_none() && session.asked.contains_key(&key);
                         by_leader.entry(node).or_default().insert(key, at.next);
@@ -106,8 +106,7 @@ impl Consumer {
         Ok(is_stale)
     }
 
-    /// Restarts at the first records if a topic was deleted and created again, because the old
-    /// offsets are invalid.
+    /// Resets to the earliest offsets if a topic was deleted and recreated, because the old offsets are invalid.
     fn begin_anew(&mut self, topic: &Arc<str>, known: &TopicMetadata) {
         let before = self.ids.insert(Arc::clone(topic), known.id);
         if before.is_none_or(|before| before == known.id || before == Uuid::ZERO) {
@@ -122,7 +121,7 @@ impl Consumer {
         }
     }
 
-    /// Adds new partitions of a followed topic.
+    /// Assigns the new partitions of a followed topic.
     fn follow_growth(&mut self, topic: &Arc<str>, known: &TopicMetadata) {
         let Some(count) = self.followed.get_mut(topic) else { return };
         for partition in known.partitions.iter().skip(*count) {
@@ -145,7 +144,7 @@ impl Consumer {
         });
     }
 
-    /// Pause before a request that may have failed a moment ago.
+    /// The backoff before a request, if an earlier one may have just failed.
     fn pause(&self) -> Duration {
         if self.hindered.is_some() { RETRY_PAUSE } else { Duration::ZERO }
     }
@@ -204,8 +203,7 @@ impl Consumer {
                     Err(error) => {
                         let asked: Vec<_> = session.asked.keys().cloned().collect();
                         self.hinder(&asked, &error);
-                        // The metadata of its topics is fetched again, which shows whether any
-                        // broker can be reached.
+                        // The topics' metadata is now refreshed, which reveals whether any broker is reachable.
                         if error.passes_at_a_leader() { Ok(None) } else { Err(error) }
                     }
                 }
@@ -234,7 +232,7 @@ impl Consumer {
         }
     }
 
-    /// Updates a topic's metadata, so that its partitions can be fetched again.
+    /// Handles a metadata refresh, so that the topic's partitions can be fetched again.
     fn know(
         &mut self,
         name: &Arc<str>,
@@ -251,17 +249,17 @@ impl Consumer {
         };
         let mut all = self.positions.iter().filter(|(key, _)| of_topic(key));
         if self.client.known_topic(name).is_some() && all.all(|(_, at)| at.state != State::Stale) {
-            // The known metadata is old but still usable.
+            // The cached metadata is old but still usable.
             return Ok(());
         }
-        // The next request is sent after a pause.
+        // The next request is sent after a backoff.
         let all: Vec<_> = self.positions.keys().filter(|key| of_topic(key)).cloned().collect();
         self.hinder(&all, &error);
         Err(error)
     }
 
-    /// Returns the records of a response. A partition with an error keeps its position; the error
-    /// is returned only if there are no records of other partitions.
+    /// Returns the records of a response. A partition with an error keeps its position; the error is returned only if
+    /// no other partition has records.
     fn take(
         &mut self,
         node: NodeId,
@@ -304,7 +302,7 @@ impl Consumer {
         partition: fetch_response::PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
-        // Meanwhile the partition may have been read from another broker.
+        // The partition may have been fetched from another broker in the meantime.
         let asked = self.sessions.get(&node).and_then(|session| session.asked.get(key));
         let is_current = |at: &Position| at.state == State::Ready && Some(&at.next) == asked;
         if !self.positions.get(key).is_some_and(is_current) || !self.can_be_read(key, &partition)? {
@@ -325,7 +323,7 @@ impl Consumer {
         read
     }
 
-    /// Handles a partition's error; returns true if there may be records.
+    /// Handles a partition's error code; returns true if the response may contain records for it.
     fn can_be_read(
         &mut self,
         key: &Partition,
@@ -337,13 +335,13 @@ impl Consumer {
         };
         let of_follower = self.positions.get_mut(key).and_then(|at| at.replica.take()).is_some();
         match (refusal.code, self.options.reset) {
-            // Only the leader knows for certain.
+            // Only the leader's offset range is authoritative.
             (ErrorCode::OffsetOutOfRange, _) if of_follower => Ok(false),
             (ErrorCode::OffsetOutOfRange, Some(spec)) => {
                 if let Some(position) = self.positions.get_mut(key) {
                     position.state = State::Lost(spec);
                 }
-                // The topic may have been created again, and is read from its first record then.
+                // The topic may have been recreated, in which case it is read from the earliest offset.
                 self.client.forget_topic(&key.0);
                 Ok(false)
             }
@@ -355,8 +353,8 @@ impl Consumer {
         }
     }
 
-    /// Marks partitions as unreadable until their topics' metadata was fetched again, from another
-    /// broker: one that is cut off does not know new leaders.
+    /// Blocks partitions until their topics' metadata is refreshed. The refresh uses another broker, because an
+    /// isolated broker does not learn of new leaders.
     fn hinder(&mut self, partitions: &[Partition], error: &ClientError) {
         for key in partitions {
             if let Some(position) = self.positions.get_mut(key)
@@ -369,7 +367,7 @@ impl Consumer {
         self.client.ask_another();
         let Some(first) = partitions.first() else { return };
         let hindered = self.hindered.get_or_insert_with(|| {
-            // One reason is enough to find the problem.
+            // The first error is enough to diagnose the problem.
             let wait = self.client.board().begin(format!("reading {}", first.0), Instant::now());
             wait.because(error);
             Hindered { partitions: BTreeSet::new(), wait }
@@ -386,7 +384,7 @@ impl Consumer {
         }
     }
 
-    /// Cancels all tasks; their work is started again later.
+    /// Cancels all tasks; their work is restarted later.
     pub(super) fn forget_tasks(&mut self) {
         // Otherwise assigning many partitions would take quadratic time.
         if !self.tasks.is_empty() || self.hindered.is_some() {
@@ -415,5 +413,5 @@ fn name((topic, index): &Partition) -> String {
 
 /// Highest version of Fetch that uses topic names instead of ids.
 const NAMES_MAX: i16 = 12;
-/// Pause before the metadata of an unreadable topic is fetched again.
+/// Backoff before refreshing the metadata of a topic that cannot be fetched.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -1,5 +1,4 @@
-//! The task of a classic group's leader: assigning partitions, and the encoding of subscriptions
-//! and assignments.
+//! Range assignment for the leader of a classic group, and the encoding of subscriptions and assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +12,11 @@ use ottla_types::PartitionIndex;
 
 use super::member::Partitions;
 
-/// Partitions of one member, by topic.
+/// The partitions assigned to one member, by topic.
 pub(super) type Share = BTreeMap<String, Vec<PartitionIndex>>;
 
-/// Kafka's `RangeAssignor` without racks. The members of each topic, sorted by id, get adjacent
-/// partitions; if the partitions cannot be divided evenly, the first members get one more.
+/// Kafka's `RangeAssignor` without rack awareness. The subscribers of each topic, sorted by id, get contiguous ranges
+/// of partitions; if the partitions do not divide evenly, the first members get one more.
 pub(super) fn range_assign(
     members: &BTreeMap<String, BTreeSet<String>>,
     partitions: &BTreeMap<String, u32>,
@@ -61,11 +60,11 @@ pub(super) fn encode_assignment(member: &str, topics: Share) -> SyncGroupRequest
     }
 }
 
-/// What a member says when it joins.
+/// The subscription that a member sends when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub(super) topics: BTreeSet<String>,
-    /// The partitions that it still reads, and the generation that gave them.
+    /// The partitions that the member still owns; `generation` is the generation that assigned them.
     pub(super) owned: Partitions,
     pub(super) generation: i32,
 }
@@ -116,7 +115,7 @@ pub(super) fn flat(share: Share) -> Partitions {
         .collect()
 }
 
-/// Encodes a message of the consumer protocol: its version, then the message.
+/// Encodes a consumer protocol message: a version followed by the message.
 fn blob<M: Message>(message: &M, version: i16) -> Bytes {
     let mut writer = Writer::default();
     writer.put_i16(version);
@@ -152,17 +151,17 @@ mod tests {
 
     #[test]
     fn ranges_are_those_of_kafkas_assignor() {
-        // RangeAssignorTest: two consumers, two topics of three partitions.
+        // From Kafka's RangeAssignorTest: two consumers, and two topics with three partitions each.
         assert_eq!(
             assign(&[("b", &["s", "t"]), ("a", &["s", "t"])], &[("s", 3), ("t", 3)]),
             ["a s:0,1 t:0,1", "b s:2 t:2"]
         );
-        // A topic is shared only by its subscribers.
+        // A topic is assigned only to its subscribers.
         assert_eq!(
             assign(&[("a", &["s"]), ("b", &["s", "t"]), ("c", &["s"])], &[("s", 3), ("t", 2)]),
             ["a s:0", "b s:1 t:0,1", "c s:2"]
         );
-        // More members than partitions, and a topic without any.
+        // More members than partitions, and a topic without partitions.
         assert_eq!(
             assign(&[("a", &["s"]), ("b", &["s", "t"])], &[("s", 1), ("t", 0)]),
             ["a s:0", "b"]

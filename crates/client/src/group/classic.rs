@@ -19,22 +19,23 @@ use crate::admin::millis;
 use crate::error::ClientError;
 use crate::tries::{Passing, Tries};
 
-/// What an assignment was made from. When it changes, the member joins again.
+/// The metadata that an assignment was based on. When it changes, the member rejoins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Basis {
     subscribed: BTreeSet<String>,
-    /// For the leader: the number of partitions of each topic of the group.
+    /// Only on the leader: the partition count of each topic that the group subscribes to.
     counts: BTreeMap<String, u32>,
 }
 
 impl Basis {
-    /// Time until it is checked. Shorter if a topic does not exist, because it will probably be created soon.
+    /// The time until the next check for changes. It is shorter if a topic does not exist, because the topic will
+    /// probably be created soon.
     pub(super) fn age_max(&self, metadata_max_age: Duration) -> Duration {
         let missing = self.subscribed.is_empty() || self.counts.values().any(|count| *count == 0);
         if missing { metadata_max_age.min(MISSING_AGE) } else { metadata_max_age }
     }
 
-    /// False if no broker answers.
+    /// Returns false if no broker responds.
     pub(super) async fn has_changed(self, member: &Member) -> bool {
         let mut now = self.clone();
         let Ok(subscribed) = member.subscribed().await else { return false };
@@ -48,7 +49,7 @@ impl Basis {
         }
         let names: Vec<&str> = self.counts.keys().map(String::as_str).collect();
         for topic in member.coordinator.client.metadata(Some(&names), false).await?.topics {
-            // Other errors say nothing about the topic's partitions.
+            // Other errors leave the partition count unknown.
             if topic.error.is_none_or(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
                 self.counts
                     .insert(topic.name, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX));
@@ -58,8 +59,8 @@ impl Basis {
     }
 }
 
-/// Joins until there is an assignment. The coordinator must be found before the deadline; the time that other members take
-/// is not limited.
+/// Retries the join until it yields an assignment. The coordinator must be found before the deadline; time spent
+/// waiting for other members is not limited.
 pub(super) async fn join(
     member: &Member,
     owned: Partitions,
@@ -71,12 +72,12 @@ pub(super) async fn join(
     loop {
         let error = match attempt(member, &owned, &mut tries).await {
             Ok(place) => return Ok(place),
-            // The member must stop reading before it joins as a new one.
+            // The member must stop consuming before it rejoins as a new member.
             Err(error) if is_fenced(&error) && !owned.is_empty() => return Err(error),
             Err(error) => error,
         };
         match error.code() {
-            // The response has the member id.
+            // The response contains the member id.
             Some(ErrorCode::MemberIdRequired) => continue,
             Some(ErrorCode::UnknownMemberId) => *member.known() = Known::default(),
             _ => {}
@@ -176,7 +177,7 @@ pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
     Ok(member.coordinator.check(response.error_code, None)?)
 }
 
-/// Uses another connection, because a JoinGroup request may be blocking the member's own.
+/// Uses a separate connection, because a JoinGroup request may be blocking the member's connection.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let connection = member.coordinator.client.coordinator(&member.coordinator.key).await?;
     let member_id = member.known().id.clone();
@@ -191,5 +192,5 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
 }
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// Interval of checks for a topic that does not exist.
+/// How often to check for a topic that does not exist yet.
 const MISSING_AGE: Duration = Duration::from_secs(1);

@@ -1,6 +1,8 @@
-//! The consumer group protocol (KIP-848): the coordinator assigns, and one request does everything.
+//! The consumer group protocol (KIP-848): the coordinator computes the assignment, and a single request type handles
+//! membership.
 //!
-//! Every heartbeat is a full one, to which the coordinator answers with the assignment; so a lost response needs no care.
+//! Every heartbeat is a full one, and the coordinator responds with the assignment, so a lost response needs no special
+//! handling.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +26,7 @@ pub(super) struct Beat {
     pub(super) assigned: Option<(Partitions, TopicIds)>,
 }
 
-/// Tells the coordinator that the member has these partitions, and so has given up all others.
+/// Reports the partitions that the member owns, which acknowledges the revocation of all others.
 pub(super) async fn beat(
     member: &Member,
     owned: Partitions,
@@ -59,7 +61,7 @@ pub(super) async fn beat(
     if ids.len() < given.len() {
         let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
         let names = member.options.pattern.is_none().then_some(&names[..]);
-        // A topic that is still unknown then is looked for again after the next heartbeat.
+        // A topic that is still unknown is looked up again after the next heartbeat.
         let known = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
         ids.extend(
             known
@@ -96,7 +98,7 @@ fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-/// Members choose their own ids (KIP-1082).
+/// Generates a member id; members choose their own (KIP-1082).
 pub(crate) fn new_member_id() -> Str {
     let half = || u64::from_be_bytes(ottla_sys::random_bytes());
     Str::from(Uuid::from_parts(half(), half()).to_string().as_str())

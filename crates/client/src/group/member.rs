@@ -1,4 +1,4 @@
-//! What the coordinator knows a member by, and the requests that both group protocols have.
+//! A member's identity, and the requests that both group protocols share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,7 +33,7 @@ pub(super) struct Member {
 pub(super) struct Known {
     /// Empty before the first join.
     pub(super) id: Str,
-    /// The generation of a classic group, or the member's epoch; 0 outside of the group.
+    /// The generation of a classic group, or the member epoch; 0 while not in the group.
     pub(super) generation: i32,
 }
 
@@ -58,17 +58,18 @@ impl Member {
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
-        // Both fields are replaced as a whole, so they are valid even after a panic.
+        // Each field is replaced in a single assignment, so both are valid even after a panic.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The topics that it names, and those that match its pattern now.
+    /// The explicitly subscribed topics, plus those that currently match the pattern.
     pub(super) async fn subscribed(&self) -> Result<BTreeSet<String>, ClientError> {
         let mut topics: BTreeSet<String> = self.topics.iter().cloned().collect();
         if let Some(pattern) = &self.options.pattern {
             let whole = Regex::new(&format!("^(?:{pattern})$"));
-            let whole = whole
-                .map_err(|error| ClientError::Invalid(format!("pattern {pattern}: {error}")))?;
+            let whole = whole.map_err(|error| {
+                ClientError::Invalid(format!("invalid pattern {pattern}: {error}"))
+            })?;
             let all = self.coordinator.client.metadata(None, false).await?.topics.into_iter();
             topics.extend(
                 all.filter(|it| !it.internal && whole.is_match(&it.name)).map(|it| it.name),
@@ -100,7 +101,7 @@ impl Member {
         };
         let response = self.coordinator.send(&request, crate::admin::OFFSETS_BY_NAME_MAX).await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        // A topic that was deleted meanwhile has no offsets.
+        // A topic that was deleted in the meantime has no offsets.
         let gone = ErrorCode::UnknownTopicOrPartition.code();
         for partition in partitions.filter(|one| one.error_code != gone) {
             self.coordinator.check(partition.error_code, None)?;
@@ -108,7 +109,7 @@ impl Member {
         Ok(())
     }
 
-    /// Commits offsets of partitions that other members are about to get. If that fails, they read some records again.
+    /// Commits the offsets of revoked partitions. If that fails, the next owners consume some records again.
     pub(super) async fn save(&self, offsets: &Offsets) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
@@ -117,7 +118,7 @@ impl Member {
     }
 }
 
-/// Groups offsets as requests have them.
+/// Groups offsets by topic, as requests require.
 pub(crate) fn by_topic<P>(
     offsets: &Offsets,
     partition: impl Fn(i32, i64) -> P,
@@ -129,7 +130,7 @@ pub(crate) fn by_topic<P>(
     topics.into_iter().map(|(name, partitions)| (Str::from(name), partitions))
 }
 
-/// Whether the group has gone on without this member, and others may have its partitions.
+/// Whether this member was removed from the group, so that other members may own its partitions.
 pub(super) fn is_fenced(error: &ClientError) -> bool {
     matches!(
         error.code(),
@@ -141,7 +142,7 @@ pub(super) fn is_fenced(error: &ClientError) -> bool {
     )
 }
 
-/// Whether an error only means that the group changes, or that the coordinator is away for a time.
+/// Whether an error only means that the group is rebalancing or the coordinator is temporarily unavailable.
 pub(super) fn passes(error: &ClientError) -> bool {
     let changes =
         matches!(error.code(), Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch));

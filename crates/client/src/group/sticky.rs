@@ -1,5 +1,5 @@
-//! The assignor `cooperative-sticky` (KIP-429): balances with few moves, and gives a partition to no member while another
-//! still has it. That one joins again when it has given it up.
+//! The `cooperative-sticky` assignor (KIP-429): balances while moving few partitions, and never assigns a partition
+//! that another member still owns. The owner revokes the partition and rejoins.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use super::assign::{Share, Subscription};
 struct Table<'a> {
     members: &'a BTreeMap<String, Subscription>,
     shares: BTreeMap<&'a String, Share>,
-    /// Members by their number of partitions.
+    /// Members ordered by partition count.
     loads: BTreeSet<(usize, &'a String)>,
 }
 
@@ -19,7 +19,7 @@ pub(super) fn cooperative_assign(
     members: &BTreeMap<String, Subscription>,
     counts: &BTreeMap<String, u32>,
 ) -> BTreeMap<String, Share> {
-    // Of two claims the later generation's counts.
+    // If two members claim a partition, the later generation wins.
     let mut newest_first: Vec<_> = members.iter().collect();
     newest_first.sort_by_key(|(_, it)| Reverse(it.generation));
     let mut owners = BTreeMap::new();
@@ -44,7 +44,7 @@ pub(super) fn cooperative_assign(
             table.change(idlest, topic, |all| all.push(index));
         }
     }
-    // Each move lowers the sum of the squares of the loads, so this ends.
+    // Each move lowers the sum of the squared loads, so the loop terminates.
     while let Some((from, topic, to)) = table.next_move() {
         let index = table.change(from, &topic, Vec::pop);
         table.change(to, &topic, |all| all.extend(index));

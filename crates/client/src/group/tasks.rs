@@ -1,4 +1,4 @@
-//! Background tasks of a group member: when each is due, and what its result changes.
+//! A group member's background tasks: when each is due, and how its result is applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::error::ClientError;
 #[derive(Debug)]
 pub(super) struct Tasks {
     running: JoinSet<Report>,
-    /// Each is `None` while its task runs.
+    /// Each deadline is `None` while its task runs.
     next_beat: Option<Instant>,
     next_check: Option<Instant>,
     last_commit: Instant,
@@ -155,7 +155,7 @@ impl GroupConsumer {
                 return Ok(());
             }
         };
-        // A task may have ended just before it was cancelled.
+        // A task may have finished just before it was cancelled.
         let is_awaited =
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
         match report {
@@ -171,7 +171,7 @@ impl GroupConsumer {
                 return if has_no_place { Err(error) } else { self.look_at(error) };
             }
             Report::LookedUp(found) if is_awaited(&mut self.tasks.lookup) => match found {
-                // An open transaction will end by itself, at the latest after its timeout.
+                // An open transaction completes eventually, at the latest when it times out.
                 Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
                 found => self.start(&found?),
             },
@@ -187,7 +187,7 @@ impl GroupConsumer {
     }
 
     fn joined(&mut self, assigned: Partitions, basis: Basis) {
-        // Other members get what this one gives up in a second rebalance.
+        // The partitions that this member revokes are assigned to other members in a second rebalance.
         self.stage = if self.owned.is_subset(&assigned) { Stage::Member } else { Stage::Outside };
         self.generation = self.member.known().generation;
         self.rebalances += 1;
@@ -205,7 +205,7 @@ impl GroupConsumer {
                 self.stage = Stage::Member;
                 self.rebalances += 1;
                 self.adopt(assigned);
-                // The coordinator waits for the confirmation.
+                // The coordinator is waiting for the acknowledgement.
                 interval = Duration::ZERO;
             }
         }
@@ -245,10 +245,10 @@ impl GroupConsumer {
         }
     }
 
-    /// Handles the coordinator's error for a member, which may have lost its membership.
+    /// Handles an error from the coordinator, which may mean that the member was removed from the group.
     ///
     /// # Errors
-    /// When the error is neither that nor transient.
+    /// Returns the error if it neither concerns the membership nor is transient.
     pub(super) fn look_at(&mut self, error: ClientError) -> Result<(), ClientError> {
         match error.code() {
             Some(ErrorCode::RebalanceInProgress) => self.join_again(),
@@ -257,7 +257,7 @@ impl GroupConsumer {
                 self.lose_all();
             }
             _ if is_fenced(&error) => self.lose_all(),
-            // Until the coordinator answers again, this member continues to read.
+            // The member keeps consuming until the coordinator responds again.
             _ if passes(&error)
                 || error.is_retriable()
                 || matches!(error, ClientError::TimedOut { .. }) => {}
@@ -281,5 +281,5 @@ impl GroupConsumer {
     }
 }
 
-/// Pause after a heartbeat that has failed.
+/// Backoff after a failed heartbeat.
 const SOON: Duration = Duration::from_millis(200);

@@ -1,26 +1,26 @@
-//! GSSAPI (RFC 4752), from the client's side: shows a ticket for the broker.
+//! The client side of GSSAPI (RFC 4752): presents a Kerberos ticket for the broker.
 
 use std::path::PathBuf;
 
 use ottla_auth::JaasModule;
 use ottla_sys::{GssContext, GssCredential, GssError, GssSource};
 
-/// Whose ticket a client shows, and where it comes from.
+/// The Kerberos principal of a client, and the source of its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KerberosLogin {
-    /// Name of the user with its realm; `None`: the one whose ticket there is.
+    /// The principal name with its realm; `None` uses the default principal.
     pub principal: Option<String>,
-    /// File with the user's keys; `None`: the ticket of `kinit`.
+    /// The keytab file; `None` uses the ticket obtained by `kinit`.
     pub keytab: Option<PathBuf>,
-    /// The cache of tickets; `None`: the usual one.
+    /// The ticket cache; `None` uses the default cache.
     pub cache: Option<String>,
-    /// Name of the brokers' service, `sasl.kerberos.service.name`.
+    /// The brokers' service name, `sasl.kerberos.service.name`.
     pub service: String,
 }
 
 impl KerberosLogin {
-    /// Reads the options of Java's `Krb5LoginModule`. Without `service` the module has to name it.
+    /// Reads the options of Java's `Krb5LoginModule`. If `service` is `None`, the module must set `serviceName`.
     pub(super) fn from_module(module: &JaasModule, service: Option<&str>) -> Option<Self> {
         let option = |name| module.option(name).map(|text| text.expose().to_owned());
         let is_set = |name| option(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
@@ -42,18 +42,18 @@ impl KerberosLogin {
     }
 }
 
-/// The client's side of the conversation with one broker.
+/// The client side of the GSSAPI exchange with one broker.
 pub(super) struct Conversation {
     login: KerberosLogin,
-    /// The brokers' service at this broker's host.
+    /// The host-based service name, `service@host`.
     service: String,
     context: GssContext,
-    /// Whose ticket it shows, once the broker knows it.
+    /// The client principal, set once the security context is established.
     known: Option<String>,
 }
 
 impl Conversation {
-    /// Makes the first message.
+    /// Builds the first message.
     pub(super) async fn start(
         login: &KerberosLogin,
         host: &str,
@@ -64,7 +64,7 @@ impl Conversation {
         conversation.show(Vec::new()).await
     }
 
-    /// Makes the message that follows one of the broker. Without a conversation it was the last.
+    /// Builds the reply to a broker message. Returns `None` instead of `self` after the last message.
     pub(super) async fn answer(
         mut self,
         message: Vec<u8>,
@@ -76,14 +76,14 @@ impl Conversation {
         };
         let offer = self.context.unwrap(&message).map_err(wrong)?;
         if offer.first().is_none_or(|layers| layers & 1 == 0) {
-            return Err("the broker wants messages that Kerberos protects; use TLS instead".into());
+            return Err("the broker requires a GSSAPI security layer, which is not supported; use TLS instead".into());
         }
-        // No protection, no size, and the name that the ticket has.
+        // No security layer, a maximum message size of zero, and the ticket's principal.
         let choice = [&[1, 0, 0, 0], user.as_bytes()].concat();
         Ok((self.context.wrap(&choice).map_err(wrong)?, None))
     }
 
-    /// Shows the ticket, in a thread for that: the library may ask a key distribution centre.
+    /// Advances the security context on a blocking thread, because the library may contact the KDC.
     async fn show(mut self, message: Vec<u8>) -> Result<(Vec<u8>, Self), GssError> {
         let made = tokio::task::spawn_blocking(move || {
             let credential = self.login.credential()?;

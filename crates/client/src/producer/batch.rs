@@ -1,4 +1,4 @@
-//! One batch from its first record to its result.
+//! A producer batch, from its first record until it completes.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use tokio::time::Instant;
 use super::Acknowledged;
 use crate::error::ClientError;
 
-/// Takes the result of one record.
+/// Receives the result of one record.
 pub(super) type Waiter = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
 
-/// What brokers know an idempotent producer by.
+/// The producer id and epoch of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
 }
 
-/// What a broker recognises a batch by that it has written before.
+/// The header fields that a broker uses to detect a duplicate batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) identity: Identity,
@@ -31,28 +31,28 @@ pub(super) struct Stamp {
 
 #[derive(Debug)]
 pub(super) struct Pending {
-    /// Until the batch is first sent.
+    /// Present until the batch is first sent.
     builder: Option<BatchBuilder>,
-    /// From then on.
+    /// The encoded batch, once it has been sent.
     pub(super) bytes: Bytes,
     codec: Compression,
     pub(super) stamp: Option<Stamp>,
     pub(super) created: Instant,
-    /// Its share of the producer's buffer, in bytes.
+    /// The bytes that the batch occupies in the producer's buffer.
     pub(super) weight: usize,
     pub(super) tags: Vec<u64>,
-    /// With the places of their records.
+    /// The result channels, each with the index of its record.
     pub(super) waiters: Vec<(usize, Waiter)>,
-    /// The number of the request that carries it now.
+    /// The id of the in-flight request that carries the batch.
     pub(super) flight: Option<u64>,
-    /// An attempt may have written it.
+    /// Whether an earlier attempt may have written the batch.
     pub(super) is_in_doubt: bool,
-    /// It takes no more records.
+    /// Whether the batch accepts no more records.
     pub(super) is_closed: bool,
 }
 
 impl Pending {
-    /// An empty batch with memory for so many bytes and records.
+    /// Creates an empty batch with capacity for the given bytes and records.
     pub(super) fn new(
         codec: Compression,
         (bytes, records): (usize, usize),
@@ -73,14 +73,14 @@ impl Pending {
         }
     }
 
-    /// Adds a record to an open batch; returns by how much its weight has grown.
+    /// Appends a record to an open batch; returns the growth of `weight`.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
         tag: u64,
         waiter: Option<Waiter>,
     ) -> usize {
-        let builder = self.builder.as_mut().expect("an open batch was never sent");
+        let builder = self.builder.as_mut().expect("an open batch has not been sent");
         builder.push(record);
         if let Some(waiter) = waiter {
             self.waiters.push((self.tags.len(), waiter));
@@ -94,7 +94,7 @@ impl Pending {
         u32::try_from(self.tags.len()).unwrap_or(u32::MAX)
     }
 
-    /// Compresses the records and writes the header, unless that is done.
+    /// Compresses the records and writes the header, unless already done.
     pub(super) fn seal(&mut self) -> Result<(), ottla_record::BuildError> {
         self.is_closed = true;
         let Some(mut builder) = self.builder.take() else { return Ok(()) };
@@ -108,7 +108,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Removes the stamp of a batch that no broker has.
+    /// Clears the sequence info of a batch that no broker has written.
     pub(super) fn unstamp(&mut self) {
         self.stamp = None;
         if self.builder.is_none() {
@@ -116,7 +116,8 @@ impl Pending {
         }
     }
 
-    /// Keeps the first half of a batch that was sent, and returns the second. Each record keeps its sequence number.
+    /// Splits a batch that was already sent: keeps the first half and returns the second. Each record keeps its
+    /// sequence number.
     pub(super) fn split(&mut self) -> Self {
         let half = self.tags.len() / 2;
         let mut second = Self::new(self.codec, (0, 0), self.created);

@@ -1,7 +1,9 @@
-//! The batches of one partition: which may be sent, and what a broker's answer means for them. No clock, no socket.
+//! The batches of one partition: which may be sent, and how a broker's response affects them. Performs no I/O and reads
+//! no clock.
 //!
-//! A batch stays in the queue until it has a result. After a failure the lane waits for all answers, and then sends one
-//! batch at a time until one succeeds. Only an error of the first batch is judged; later ones fail because of it.
+//! A batch stays in the queue until it completes. After a failure the queue waits for all outstanding responses, and
+//! then sends one batch at a time until one succeeds. Only an error for the first batch is acted on; later batches fail
+//! as a consequence of it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,16 +19,16 @@ use super::{ProducerOptions, ProducerStats, Receipt};
 use crate::error::ClientError;
 use crate::tries::{PAUSE_MAX, PAUSE_MIN};
 
-/// What a broker said about a batch.
+/// The broker's result for a batch.
 pub(super) type Answer = Result<Option<Offset>, Arc<ClientError>>;
 
-/// What all lanes of a producer write to.
+/// State that all partition queues of a producer update.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) stats: ProducerStats,
-    /// Results that the program does not have yet.
+    /// Results not yet delivered to the application.
     pub(super) results: Vec<Finished>,
-    /// Given by a broker; `None` while a new one is needed.
+    /// Assigned by a broker; `None` while a new identity is needed.
     pub(super) identity: Option<Identity>,
     /// The first failure since the last transaction ended.
     pub(super) failure: Option<Arc<ClientError>>,
@@ -44,35 +46,35 @@ pub(super) struct Lane {
     pub(super) topic: Arc<str>,
     pub(super) partition: PartitionIndex,
     pub(super) leader: Option<NodeId>,
-    /// Whether the coordinator knows it as a part of the open transaction.
+    /// Whether the partition was added to the open transaction.
     pub(super) is_enlisted: bool,
-    /// No attempt is made earlier.
+    /// The earliest time of the next attempt.
     pub(super) resume: Instant,
     pub(super) last_error: Option<Arc<ClientError>>,
     options: Arc<ProducerOptions>,
     queue: VecDeque<Pending>,
-    /// Answers to come, also for batches that have expired.
+    /// Outstanding responses, including those for expired batches.
     flying: usize,
-    /// Whether the leader has taken the last batch. Until then it may not know this producer, and would take a second
-    /// batch after refusing the first.
+    /// Whether the leader accepted the last batch. Until then it may have no state for this producer, and would accept
+    /// a second batch after rejecting the first.
     is_proven: bool,
     numbers: Option<Numbers>,
     pause: Duration,
     last_success: Instant,
-    /// Lower than configured if the broker's limit is.
+    /// The batch size limit; reduced if the broker rejects a batch as too large.
     batch_bytes: usize,
-    /// Bytes and records of the last batch, as a guess for the next.
+    /// Bytes and records of the last batch, as a capacity estimate for the next.
     usual: (usize, usize),
 }
 
-/// The stamp of the next new batch.
+/// The identity and sequence number for the next new batch.
 #[derive(Clone, Copy, Debug)]
 struct Numbers {
-    /// What the broker gave; `identity` may have a higher epoch.
+    /// The identity that the broker assigned; `identity` may have a higher epoch.
     given: Identity,
     identity: Identity,
     next: Sequence,
-    /// The leader may lack a number, so new batches need a new epoch (KIP-360).
+    /// The leader may be missing a sequence number, so new batches need an epoch bump (KIP-360).
     has_gap: bool,
 }
 
@@ -106,14 +108,14 @@ impl Lane {
         self.queue.is_empty()
     }
 
-    /// Whether the open batch can take a record of so many bytes.
+    /// Whether the open batch has room for a record of this size.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.queue
             .back()
             .is_some_and(|last| !last.is_closed && last.weight + bytes <= self.batch_bytes)
     }
 
-    /// Ends the open batch, so that it lingers no longer.
+    /// Closes the open batch, so that it stops lingering.
     pub(super) fn close_batch(&mut self) {
         if let Some(last) = self.queue.back_mut().filter(|last| !last.is_closed) {
             last.is_closed = true;
@@ -128,7 +130,7 @@ impl Lane {
         self.queue.push_back(Pending::new(self.options.compression, room, now));
     }
 
-    /// Adds a record to the open batch; returns the bytes that it takes.
+    /// Appends a record to the open batch; returns the bytes that it occupies.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
@@ -138,7 +140,7 @@ impl Lane {
         self.queue.back_mut().expect("a batch was opened").push(record, tag, waiter)
     }
 
-    /// When the next batch wants to be sent; `None` if there is none, or it must wait for answers.
+    /// When the next batch is due to be sent; `None` if there is none, or if it must wait for responses.
     pub(super) fn due(&self, hurries: bool) -> Option<Instant> {
         let next = self.queue.iter().find(|batch| batch.flight.is_none())?;
         let has_gap = self.numbers.is_some_and(|numbers| numbers.has_gap);
@@ -155,7 +157,7 @@ impl Lane {
         }))
     }
 
-    /// Gives the batch that is [due](Self::due) to request number `flight`.
+    /// Assigns the batch that is [due](Self::due) to the request `request_id`, and returns its bytes.
     pub(super) fn take(&mut self, flight: u64, ledger: &mut Ledger) -> Option<Bytes> {
         let at = self.queue.iter().position(|batch| batch.flight.is_none())?;
         if at + 1 == self.queue.len() {
@@ -205,7 +207,7 @@ impl Lane {
         Some(Stamp { identity: numbers.identity, sequence: numbers.next, is_transactional })
     }
 
-    /// Handles the answer to request number `flight`.
+    /// Handles the response to the request `request_id`.
     pub(super) fn answered(
         &mut self,
         flight: u64,
@@ -255,8 +257,8 @@ impl Lane {
         self.finish(at, Ok(base), ledger);
     }
 
-    /// Lets the batches begin a new epoch. One that an earlier attempt may have written, or may still write, fails instead:
-    /// with new numbers it could be there twice.
+    /// Resets the batches' sequence numbers for a new epoch. A batch that an earlier attempt may have written, or may
+    /// still write, fails instead: with new sequence numbers it could be duplicated.
     fn renumber(&mut self, error: &Arc<ClientError>, ledger: &mut Ledger) {
         while let Some(at) = self.queue.iter().position(|batch| batch.is_in_doubt) {
             self.finish(at, Err(Arc::clone(error)), ledger);
@@ -267,7 +269,7 @@ impl Lane {
 
     fn split(&mut self, ledger: &mut Ledger) {
         let Some(mut first) = self.queue.pop_front() else { return };
-        // Other batches of this size would be refused too.
+        // Other batches of this size would be rejected too.
         self.batch_bytes = self.batch_bytes.min(first.weight.div_ceil(2));
         if self.take_back_numbers(&first) {
             first.stamp = None;
@@ -277,7 +279,8 @@ impl Lane {
         ledger.stats.splits += 1;
     }
 
-    /// Lets the next batch have the numbers of this one, if they are the last ones and no broker can have them.
+    /// Reuses this batch's sequence numbers for the next batch, if they are the latest assigned and no broker can have
+    /// written them.
     fn take_back_numbers(&mut self, batch: &Pending) -> bool {
         let (Some(stamp), Some(numbers)) = (batch.stamp, &mut self.numbers) else { return true };
         let are_free = !batch.is_in_doubt && stamp.sequence.plus(batch.count()) == numbers.next;
@@ -291,19 +294,19 @@ impl Lane {
         self.numbers = self.numbers.map(|numbers| Numbers { has_gap: true, ..numbers });
     }
 
-    /// Pauses after an error that passes; the leader is then looked up again.
+    /// Backs off after a transient error; the leader is then looked up again.
     pub(super) fn hinder(&mut self, error: Arc<ClientError>, now: Instant) {
         (self.leader, self.is_proven, self.last_error) = (None, false, Some(error));
         self.resume = now + self.pause;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    /// Whether the last error was the first since a success.
+    /// Whether the last error was the first since the last success.
     pub(super) fn has_failed_once(&self) -> bool {
         self.leader.is_none() && self.pause == PAUSE_MIN * 2
     }
 
-    /// Fails the batches whose time is over; returns when that of the next one is.
+    /// Fails the batches whose delivery timeout has expired; returns the next batch's deadline.
     pub(super) fn expire(&mut self, now: Instant, ledger: &mut Ledger) -> Option<Instant> {
         loop {
             let end =
@@ -359,14 +362,14 @@ impl Lane {
     }
 }
 
-/// Whether another attempt may succeed, at this leader or at a new one.
+/// Whether a retry may succeed, at this leader or at a new one.
 pub(super) fn passes(error: &ClientError) -> bool {
     error.is_retriable()
         || error.passes_at_a_leader()
         || matches!(error, ClientError::TimedOut { .. })
 }
 
-/// Errors by which a leader says that it has not written the batch.
+/// Errors that guarantee that the leader has not written the batch.
 const BEFORE_WRITING: [ErrorCode; 10] = [
     ErrorCode::MessageTooLarge,
     ErrorCode::RecordListTooLarge,

@@ -1,4 +1,4 @@
-//! The Produce requests that are in flight to one broker, and what their responses say about each batch.
+//! The in-flight Produce requests to one broker, and the per-batch results in their responses.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -24,10 +24,10 @@ type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
 pub(super) struct Link {
     pub(super) connection: Option<Connection>,
     pub(super) is_connecting: bool,
-    /// The lanes that can send now, and whether one of them wants to.
+    /// The queues that can send now; `is_due` is set if any of their batches is due.
     pub(super) candidates: Vec<usize>,
     pub(super) is_due: bool,
-    /// The lane that came last in the last request; those after it come first in the next.
+    /// The last queue in the previous request; the next request starts with the queues after it.
     pub(super) last_lane: usize,
     flights: VecDeque<Flight>,
 }
@@ -44,7 +44,7 @@ impl Link {
         self.flights.len()
     }
 
-    /// Sends a request with batches of these lanes, as soon as the link is polled.
+    /// Queues a request with batches from these queues; it is sent when the channel is next polled.
     pub(super) fn launch(
         &mut self,
         number: u64,
@@ -52,7 +52,8 @@ impl Link {
         request: ProduceRequest,
         version_max: i16,
     ) {
-        let connection = self.connection.clone().expect("batches are taken for a connected link");
+        let connection =
+            self.connection.clone().expect("batches are taken only for a connected channel");
         let call = Box::pin(async move {
             if request.acks == 0 {
                 connection.send_only(&request, version_max).await?;
@@ -65,7 +66,7 @@ impl Link {
         self.flights.push_back(Flight { number, lanes, call, outcome: None });
     }
 
-    /// Drives the requests, oldest first; returns whether the oldest has ended.
+    /// Polls the requests, oldest first; returns whether the oldest has completed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> bool {
         for flight in self.flights.iter_mut().filter(|flight| flight.outcome.is_none()) {
             if let Poll::Ready(outcome) = flight.call.as_mut().poll(context) {
@@ -75,7 +76,7 @@ impl Link {
         self.flights.front().is_some_and(|flight| flight.outcome.is_some())
     }
 
-    /// The oldest request, if it has ended.
+    /// Removes the oldest request, if it has completed.
     pub(super) fn landed(&mut self) -> Option<Flight> {
         let mut flight = self.flights.pop_front_if(|flight| flight.outcome.is_some())?;
         if let Some(Ok(Some(response))) = &mut flight.outcome {
@@ -90,7 +91,7 @@ impl Link {
 }
 
 impl Flight {
-    /// The result for a lane's batch, and the new leader if the broker names one (KIP-951).
+    /// The result for a queue's batch, and the new leader if the broker names one (KIP-951).
     pub(super) fn answer(&self, lane: &Lane) -> (Answer, Option<NodeId>) {
         let what = || format!("{}-{}", lane.topic, lane.partition);
         let response = match &self.outcome {
@@ -99,7 +100,7 @@ impl Flight {
             Some(Ok(None)) | None => return (Ok(None), None),
         };
         let Some(found) = find(response, lane) else {
-            let message = Some("the broker did not answer for it".to_owned());
+            let message = Some("missing from the broker's response".to_owned());
             return (
                 Err(Arc::new(
                     Refusal { what: what(), code: ErrorCode::UnknownServerError, message }.into(),
@@ -123,7 +124,7 @@ fn find<'a>(response: &'a ProduceResponse, lane: &Lane) -> Option<&'a PartitionP
     all.get(all.binary_search_by_key(&lane.partition.to_wire(), |one| one.index).ok()?)
 }
 
-/// Adds a lane's batch to a request, whose topics stay sorted.
+/// Adds a queue's batch to a request, keeping the topics sorted.
 pub(super) fn add_batch(request: &mut ProduceRequest, lane: &Lane, batch: Bytes) {
     let topics = &mut request.topic_data;
     let at = topics.binary_search_by(|topic| topic.name.as_str().cmp(&lane.topic)).unwrap_or_else(

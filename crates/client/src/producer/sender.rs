@@ -1,7 +1,6 @@
-//! The task of a producer: puts the batches that are due into one request for each leader, and hands out the results.
+//! The producer's sender task: combines the due batches into one request per leader, and delivers the results.
 //!
-//! Everything else that takes time is a chore in a task of its own, so that a broker that is away holds up only its
-//! own partitions.
+//! Every other slow operation runs in a separate task, so that an unavailable broker delays only its own partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -30,13 +29,13 @@ struct Sender {
     chores: JoinSet<Done>,
     /// Topics whose metadata is being fetched.
     asked: BTreeSet<Arc<str>>,
-    /// Whether an id is being fetched, or partitions are being added to the transaction.
+    /// Whether a producer id is being fetched, or partitions are being added to the transaction.
     is_registering: bool,
-    /// Shown while a lane has an error.
+    /// The wait that is reported while a queue has an error.
     hindered: Option<Wait>,
 }
 
-/// Result of a chore.
+/// The result of a background task.
 enum Done {
     Connected(NodeId, Result<Connection, ClientError>),
     Topic(Arc<str>, Result<TopicMetadata, ClientError>),
@@ -58,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         let (wake, results) = sender.step(&mut shared.state(), done.take(), Instant::now());
         hand_out(&shared, results);
-        // A timer that is early costs one turn; setting one may cost a system call.
+        // A timer that fires early costs one loop iteration; resetting it may cost a system call.
         if let Some(wake) = wake.filter(|wake| timer.is_elapsed() || *wake < timer.deadline()) {
             timer.as_mut().reset(wake);
         }
@@ -76,7 +75,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// The buffer is released last, so that a flush ends only when the program has all results.
+/// Buffer space is released last, so that a flush returns only after all results are delivered.
 fn hand_out(shared: &Shared, results: Vec<Finished>) {
     if results.is_empty() {
         return;
@@ -101,7 +100,7 @@ fn hand_out(shared: &Shared, results: Vec<Finished>) {
 }
 
 impl Sender {
-    /// Does all that can be done now; returns when to look again, and the new results.
+    /// Does all work that is possible now; returns the next wake-up time and the new results.
     fn step(
         &mut self,
         state: &mut State,
@@ -129,7 +128,7 @@ impl Sender {
                 let Some(lane) = state.lanes.get_mut(*number) else { continue };
                 let (answer, named) = flight.answer(lane);
                 lane.answered(flight.number, answer, now, &mut state.ledger);
-                // Only once, since two brokers may name each other.
+                // Follow the hint only once, since two brokers may name each other as leader.
                 if named.is_some() && lane.has_failed_once() {
                     (lane.leader, lane.resume) = (named, now);
                 }
@@ -137,7 +136,7 @@ impl Sender {
         }
     }
 
-    /// Finds the lanes that can send, and starts the chores that others wait for. Returns when time alone changes that.
+    /// Finds the queues that can send, and starts the tasks that the other queues wait for. Returns the next deadline.
     fn survey(&mut self, state: &mut State, now: Instant) -> Option<Instant> {
         let mut wake = None;
         let mut wake_at = |time: Instant| wake = Some(time.min(wake.unwrap_or(time)));
@@ -214,7 +213,7 @@ impl Sender {
         });
     }
 
-    /// Sends at most one request to each leader. Batches that could linger on go with one that is due.
+    /// Sends at most one request to each leader. Batches that are still lingering are sent along with a due batch.
     fn launch(&mut self, state: &mut State) {
         let Shared { client, options, .. } = &*self.shared;
         for (node, link) in &mut self.links {
@@ -227,10 +226,10 @@ impl Sender {
                 if link.connection.as_ref().is_some_and(is_usable) {
                     fill(link, state, &self.shared);
                 } else if link.in_flight() == 0 {
-                    // Not earlier, since requests on a new connection would overtake those on the old one.
+                    // Reconnect only now, since requests on a new connection could overtake those on the old one.
                     link.is_connecting = true;
                     if link.connection.is_some() && options.acks == Acks::None {
-                        // Closing the connection is how a broker tells such a producer that it leads no more.
+                        // With acks=0, a broker signals that it is no longer the leader by closing the connection.
                         client.state().topics.clear();
                     }
                     let (client, node) = (client.clone(), *node);
@@ -276,7 +275,7 @@ impl Sender {
             Done::Enlisted(identity, lanes, result) => {
                 self.is_registering = false;
                 match result {
-                    // That transaction has failed and was aborted meanwhile.
+                    // That transaction failed and was aborted in the meantime.
                     _ if state.ledger.identity != Some(identity) => {}
                     Ok(()) => {
                         lanes.into_iter().for_each(|number| state.lane(number).is_enlisted = true)
@@ -315,7 +314,7 @@ fn fill(link: &mut Link, state: &mut State, shared: &Shared) {
     link.launch(flight, lanes, request, if state.enlists { ENLISTING_MAX } else { NAMES_MAX });
 }
 
-/// Gives the lanes of a topic that have no leader the one from its metadata.
+/// Sets the leader of a topic's leaderless queues from its metadata.
 fn lead(state: &mut State, known: &TopicMetadata, now: Instant) {
     state.each_active(|_, lane, _| {
         if lane.leader.is_some() || *lane.topic != known.name {
@@ -334,7 +333,7 @@ fn lead(state: &mut State, known: &TopicMetadata, now: Instant) {
     });
 }
 
-/// Lets the lanes that waited for a failed chore pause, or fails their batches if the error lasts.
+/// Backs off the queues that waited for a failed task, or fails their batches if the error is permanent.
 fn set_back(state: &mut State, error: ClientError, now: Instant, waited: impl Fn(&Lane) -> bool) {
     let error = Arc::new(error);
     state.each_active(|_, lane, ledger| match waited(lane) {
@@ -346,5 +345,5 @@ fn set_back(state: &mut State, error: ClientError, now: Instant, waited: impl Fn
 
 /// Highest version of Produce that uses topic names instead of ids.
 const NAMES_MAX: i16 = 12;
-/// Highest version by which the leader does not add the partition to the transaction.
+/// Highest Produce version with which the leader does not add the partition to the transaction.
 const ENLISTING_MAX: i16 = 11;

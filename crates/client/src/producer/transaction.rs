@@ -1,7 +1,8 @@
-//! A producer's id and its transactions, in both of Kafka's protocols.
+//! Producer ids and transactions, in both of Kafka's transaction protocols.
 //!
-//! With `transaction.version` 2 (KIP-890) leaders add their partitions to the transaction, and each transaction has a
-//! new epoch. Before that the producer adds them, and asks for a new epoch only after a failure (KIP-360).
+//! With `transaction.version` 2 (KIP-890), leaders add their partitions to the transaction, and each transaction bumps
+//! the epoch. With earlier versions the producer adds the partitions, and requests an epoch bump only after a failure
+//! (KIP-360).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,13 +35,13 @@ pub(super) struct Transaction {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
-    /// The coordinator has not given an id yet.
+    /// The coordinator has not assigned a producer id yet.
     #[default]
     Unknown,
     Empty,
-    /// It has records or offsets.
+    /// The transaction contains records or offsets.
     Ongoing,
-    /// The coordinator may have got this decision, so no other can be made.
+    /// The coordinator may have received this decision, so it can no longer be changed.
     Ending {
         commits: bool,
     },
@@ -57,10 +58,11 @@ impl Transaction {
 }
 
 impl Producer {
-    /// Makes a group's offsets a part of the transaction, so that reading and writing take effect together.
+    /// Adds a group's offsets to the transaction, so that consuming and producing take effect atomically.
     ///
     /// # Errors
-    /// When the group has rebalanced meanwhile, or its coordinator does not answer; the transaction must be aborted.
+    /// Fails if the group has rebalanced in the meantime or its coordinator does not respond; the transaction must then
+    /// be aborted.
     pub async fn send_offsets(&mut self, position: &GroupPosition) -> Result<(), ClientError> {
         self.shared.coordinator()?;
         self.open_transaction().await?;
@@ -79,19 +81,20 @@ impl Producer {
             .map_err(|error| self.shared.must_abort(error))
     }
 
-    /// Commits all that was sent since the last transaction ended. The next record begins a new one.
+    /// Commits everything sent since the last transaction ended. The next record begins a new transaction.
     ///
     /// # Errors
-    /// [`ClientError::MustAbort`] when a part has failed: call [`Self::abort`]. After [`ClientError::TimedOut`] the outcome
-    /// is open: call this again. With other errors another producer has taken the id, and this one is of no use.
+    /// After [`ClientError::MustAbort`], part of the transaction has failed: call [`Self::abort`]. After
+    /// [`ClientError::TimedOut`], the outcome is unknown: call this method again. Any other error means that another
+    /// producer has fenced this one, which is then unusable.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.end(true).await
     }
 
-    /// Takes back all that was sent since the last transaction ended.
+    /// Aborts everything sent since the last transaction ended.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// See [`Self::commit`].
     pub async fn abort(&mut self) -> Result<(), ClientError> {
         self.end(false).await
     }
@@ -131,7 +134,7 @@ impl Producer {
         }
     }
 
-    /// Gets an id, if one is needed and no record was sent yet.
+    /// Obtains a producer id, if one is needed and no record has been sent yet.
     pub(super) async fn identify(&mut self) -> Result<(), ClientError> {
         if !self.shared.options.idempotent || self.transaction.phase != Phase::Unknown {
             return Ok(());
@@ -152,7 +155,9 @@ impl Producer {
 impl Shared {
     fn coordinator(&self) -> Result<&Coordinator, ClientError> {
         let none = || {
-            ClientError::Invalid("transactions need a producer with a transactional id".to_owned())
+            ClientError::Invalid(
+                "transactions require a producer with a transactional id".to_owned(),
+            )
         };
         self.coordinator.as_ref().ok_or_else(none)
     }
@@ -163,11 +168,12 @@ impl Shared {
         ))
     }
 
-    /// The identity of the open transaction, and the highest version of EndTxn and TxnOffsetCommit in its protocol.
+    /// The producer identity of the open transaction, and the highest EndTxn and TxnOffsetCommit version for its
+    /// protocol.
     fn protocol(&self) -> (Identity, i16) {
         let state = self.state();
         (
-            state.ledger.identity.expect("an open transaction has an id"),
+            state.ledger.identity.expect("an open transaction has a producer id"),
             if state.enlists { ENLISTING } else { IMPLICIT },
         )
     }
@@ -193,7 +199,7 @@ impl Shared {
         };
         let response = match &self.coordinator {
             Some(coordinator) => coordinator.insist(&request, INIT_MAX, |it| it.error_code).await?,
-            None => self.client.retry("getting a producer id", true, ask_any).await?,
+            None => self.client.retry("requesting a producer id", true, ask_any).await?,
         };
         let none = || {
             Refusal { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
@@ -275,7 +281,7 @@ impl Shared {
         committed.await.map(drop)
     }
 
-    /// Returns the identity of the next transaction.
+    /// Returns the producer identity for the next transaction.
     async fn end_transaction(
         &self,
         committed: bool,
@@ -293,7 +299,7 @@ impl Shared {
             return ended.map(|it| identity(it.producer_id, it.producer_epoch).unwrap_or(old));
         }
         match ended {
-            // The coordinator knows no transaction if its first partition could not be added.
+            // The coordinator has no ongoing transaction if adding the first partition failed.
             Err(error) if error.code() != Some(ErrorCode::InvalidTxnState) => Err(error),
             _ => self.new_identity(Some(old)).await,
         }
@@ -304,7 +310,7 @@ fn identity(id: i64, epoch: i16) -> Option<Identity> {
     Some(Identity { id: ProducerId::from_wire(id)?, epoch: ProducerEpoch::from_wire(epoch)? })
 }
 
-/// The error of the partition that made the others fail; 0 if none has failed.
+/// The error of the partition that caused the others to fail; 0 if none failed.
 fn first_cause(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != 0);
     failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What a program gives to a producer, and what it gets back.
+//! The producer's public types: options, records, results and statistics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use tokio::sync::oneshot;
 
 use crate::error::ClientError;
 
-/// When a record counts as written.
+/// When a record is considered written (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// When it was sent: the broker does not answer.
+    /// As soon as it is sent; the broker does not respond.
     None,
-    /// When the leader has it.
+    /// Once the leader has appended it.
     Leader,
-    /// When all in-sync replicas have it.
+    /// Once all in-sync replicas have appended it.
     All,
 }
 
@@ -35,33 +35,33 @@ impl Acks {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ProducerOptions {
-    /// When a record counts as written.
+    /// When a record is considered written.
     pub acks: Acks,
     /// Compression of batches.
     pub compression: Compression,
-    /// Whether the broker ignores batches that are sent again; requires [`Acks::All`].
+    /// Whether the broker deduplicates retried batches; requires [`Acks::All`].
     pub idempotent: bool,
     /// Uncompressed size at which a batch is sent, in bytes.
     pub batch_bytes: usize,
     /// How long a batch waits for more records.
     pub linger: Duration,
-    /// A record fails when its partition has taken no batch for so long while it waited.
+    /// A queued record fails once its partition has accepted no batch for this long.
     pub delivery_timeout: Duration,
     /// Whether missing topics are created, if the broker allows it.
     pub create_topics: bool,
-    /// Size of unacknowledged records at which sending waits, in bytes.
+    /// Total size of unacknowledged records at which sending waits, in bytes.
     pub buffer_bytes: usize,
-    /// Size at which a request takes no more batches, in bytes.
+    /// Size at which no more batches are added to a request, in bytes.
     pub request_bytes: usize,
-    /// Unanswered requests to one broker; at most 5 with idempotence, since brokers remember no more.
+    /// Maximum in-flight requests per broker; at most 5 with idempotence, since brokers track only that many batches.
     pub in_flight_max: usize,
-    /// Whether a partition has several batches in flight even without idempotence. That is faster, but a batch that is
-    /// sent again may be written after later ones.
+    /// Whether a partition may have several batches in flight even without idempotence. This is faster, but a retried
+    /// batch may be written after later ones.
     pub may_reorder: bool,
-    /// Makes all records parts of transactions, and fences other producers with this id. Implies idempotence and
+    /// Sends all records in transactions, and fences other producers with this id. Implies idempotence and
     /// [`Acks::All`].
     pub transactional_id: Option<String>,
-    /// The coordinator aborts a transaction that is open for longer.
+    /// The coordinator aborts a transaction that stays open longer than this.
     pub transaction_timeout: Duration,
 }
 
@@ -94,9 +94,9 @@ pub struct OutgoingRecord {
     pub value: Option<Bytes>,
     /// Headers, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// Partition; if `None`, it depends on the key, or is chosen for a record without one.
+    /// Partition; if `None`, it is derived from the key, or chosen by the producer for a record without a key.
     pub partition: Option<PartitionIndex>,
-    /// Timestamp; `None` uses the clock.
+    /// Timestamp; `None` uses the current time.
     pub timestamp: Option<Timestamp>,
 }
 
@@ -104,9 +104,9 @@ pub struct OutgoingRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Acknowledged {
-    /// Its partition.
+    /// The record's partition.
     pub partition: PartitionIndex,
-    /// Its offset; unknown with [`Acks::None`].
+    /// The record's offset; unknown with [`Acks::None`].
     pub offset: Option<Offset>,
 }
 
@@ -117,21 +117,21 @@ pub type Delivery = oneshot::Receiver<Result<Acknowledged, Arc<ClientError>>>;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Receipt {
-    /// Its topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition index.
     pub partition: PartitionIndex,
     /// The tag of each record, in order; see [`Producer::push`](super::Producer::push).
     pub tags: Vec<u64>,
     /// Size of the batch as it was sent, in bytes.
     pub bytes: usize,
-    /// Offset of the first record, if the broker told it; the others follow.
+    /// The offset of the first record, if the broker reported it; the other offsets are consecutive.
     pub result: Result<Option<Offset>, Arc<ClientError>>,
-    /// Whether the records may be in the log in spite of an error.
+    /// Whether the records may be in the log despite an error.
     pub is_in_doubt: bool,
 }
 
-/// What a producer has done so far.
+/// Cumulative producer statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerStats {
@@ -139,16 +139,16 @@ pub struct ProducerStats {
     pub records: u64,
     /// Acknowledged batches.
     pub batches: u64,
-    /// Their size as they were sent, in bytes.
+    /// Size of the acknowledged batches as sent, in bytes.
     pub bytes: u64,
-    /// Records that have failed.
+    /// Records that failed.
     pub failed: u64,
     /// Produce requests.
     pub requests: u64,
-    /// Batches that were sent again.
+    /// Batch retries.
     pub retries: u64,
     /// Batches that were split because they were too large.
     pub splits: u64,
-    /// Uncompressed size of the records without a result, in bytes.
+    /// Uncompressed size of the records that have not completed, in bytes.
     pub buffered_bytes: usize,
 }

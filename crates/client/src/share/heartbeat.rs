@@ -1,4 +1,4 @@
-//! The heartbeats of a share group's member. Each is a full one, so a lost response needs no care.
+//! The heartbeats of a share group member. Every heartbeat is a full one, so a lost response needs no special handling.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::session::Place;
 use super::{Member, PAUSE, passes};
 use crate::error::ClientError;
 
-/// The member's partitions with their topics.
+/// The member's partitions with their topic names.
 pub(super) type Assignment = Vec<(Arc<str>, Place)>;
 
-/// Returns why the member is out of the group for good.
+/// Sends heartbeats until a permanent error occurs, and returns that error.
 pub(super) async fn run(member: Arc<Member>, assignment: watch::Sender<Assignment>) -> ClientError {
     let mut epoch = 0;
     loop {
@@ -61,7 +61,7 @@ async fn beat(
     Ok(if is_whole { interval } else { interval.min(PAUSE) })
 }
 
-/// Finds the topics of these ids; a broker may not know a new one yet.
+/// Resolves topic ids to names; also returns whether all were resolved, since a broker may not know a new topic yet.
 async fn named(member: &Member, given: &[TopicPartitions]) -> (Assignment, bool) {
     let client = &member.coordinator.client;
     let find = |id| {

@@ -1,4 +1,4 @@
-//! A member's share session at one leader. After any error of a whole request a new one is opened.
+//! A member's share session with one leader. After any request-level error, a new session is opened.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::error::ClientError;
 use crate::reach::Purpose;
 
 pub(super) type Place = (Uuid, PartitionIndex);
-/// Offsets with the types of their acknowledgements.
+/// Offsets with their acknowledgement types.
 pub(super) type Acks = BTreeMap<Place, Vec<(Offset, i8)>>;
 
-/// The type for an offset that is locked for the member and has no record.
+/// The acknowledgement type for an acquired offset that has no record.
 const GAP: i8 = 0;
 const LAST_EPOCH: i32 = -1;
 
@@ -32,14 +32,14 @@ const LAST_EPOCH: i32 = -1;
 pub(super) struct Session {
     member: Arc<Member>,
     pub(super) node: NodeId,
-    /// With the epoch of the next request.
+    /// The connection, with the epoch of the next request.
     open: Option<(Connection, i32)>,
-    /// The partitions that the leader has in the session, with their topics.
+    /// The partitions in the leader's session, with their topic names.
     partitions: BTreeMap<Place, Arc<str>>,
     gaps: Acks,
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) records: Vec<SharedRecord>,
@@ -52,7 +52,7 @@ impl Session {
         Self { member, node, open: None, partitions: BTreeMap::new(), gaps: Acks::new() }
     }
 
-    /// Sends acknowledgements, and fetches from the wanted partitions.
+    /// Sends acknowledgements, and fetches from the given partitions.
     pub(super) async fn exchange(
         &mut self,
         mut acks: Acks,
@@ -81,9 +81,9 @@ impl Session {
             let client = &self.member.coordinator.client;
             self.partitions.values().for_each(|topic| client.forget_topic(topic));
             *self = Self::new(self.member.clone(), self.node);
-            // Their locks end with the session.
+            // The records' locks are released with the session.
             outcome.records.clear();
-            // An error that lasts comes again with the next fetch.
+            // A permanent error recurs with the next fetch.
             match has_answers {
                 true => outcome.unconfirmed = Some(error),
                 false => outcome.failure = Some(error).filter(|error| !passes(error)),
@@ -93,7 +93,7 @@ impl Session {
         outcome
     }
 
-    /// The connection, and the epoch for a request on it.
+    /// Returns the connection and the session epoch for the next request.
     async fn next(&mut self) -> Result<(Connection, i32), ClientError> {
         let (connection, epoch) = match self.open.take() {
             Some(open) => open,
@@ -159,7 +159,7 @@ impl Session {
         for place in self.partitions.keys().filter(|place| before.remove(place).is_none()) {
             acks.entry(*place).or_default();
         }
-        // A partition that a request names is in the session, unless the request also forgets it.
+        // A partition listed in a request joins the session, unless the request also lists it as forgotten.
         let forgotten =
             before.keys().chain(acks.keys()).filter(|place| !self.partitions.contains_key(place));
         let forgotten = by_topic(forgotten.map(|(id, index)| (*id, index.to_wire())));
@@ -239,7 +239,7 @@ impl Session {
         if let (RecordData::Bytes(bytes), Some(first)) = (data.records, first) {
             for batch in Batches::new(bytes) {
                 let batch = batch.map_err(|error| invalid(error.to_string()))?;
-                // The leader has left out the offsets of aborted transactions.
+                // The leader has already excluded the offsets of aborted transactions.
                 read_batch(
                     &of,
                     &batch,
@@ -281,7 +281,8 @@ impl Session {
     }
 }
 
-/// First offset, last offset and type of each run. Of two answers for a record the later counts.
+/// Returns the first offset, last offset and type of each run. If a record was acknowledged twice, the later
+/// acknowledgement wins.
 fn runs(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
     all.reverse();
     all.sort_by_key(|(offset, _)| *offset);

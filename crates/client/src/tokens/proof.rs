@@ -1,4 +1,4 @@
-//! What a client shows an identity provider to get a token: its secret, or an assertion.
+//! The credentials that a client presents to an identity provider to get a token: its secret, or an assertion.
 //!
 //! Files are read for each request, because other programs replace them, as Kubernetes does with its tokens.
 
@@ -18,7 +18,7 @@ pub(super) enum Proof {
 }
 
 pub(super) enum Assertion {
-    /// Path of a file with one that another program has signed.
+    /// The path of an assertion that another program has signed.
     Ready(String),
     Signed {
         claims: AssertionClaims,
@@ -33,8 +33,8 @@ const READY: &str = "sasl.oauthbearer.assertion.file";
 const ISSUER: &str = "sasl.oauthbearer.assertion.claim.iss";
 
 impl Proof {
-    /// Chooses as Kafka's clients do: a ready assertion, then one of their own, then the secret. The keys of Kafka 4.1 go
-    /// before the options of the login module that they replace.
+    /// Selects credentials as Kafka's clients do: an assertion file, then a self-signed assertion, then the client
+    /// secret. The keys added in Kafka 4.1 take precedence over the login module options that they replace.
     pub(super) fn read(module: &JaasModule, setting: Lookup<'_, '_>) -> Result<Self, LoginError> {
         let text = |name: &str, option: &str| {
             let option = || module.option(option).map(Secret::expose).map(str::trim);
@@ -62,7 +62,7 @@ impl Proof {
         Ok(Self::Assertion { assertion: Box::new(Assertion::read(setting)?), role, scope })
     }
 
-    /// The header `Authorization` and the form of one request, or what is wrong with a file.
+    /// Returns the `Authorization` header and the form body for one request, or a file error.
     pub(super) async fn request(&self) -> Result<(Option<Secret>, Secret), String> {
         Ok(match self {
             Self::Secret(client) => (Some(client.authorization()), client.body().into()),
@@ -131,6 +131,7 @@ fn is_on(setting: Lookup<'_, '_>, name: &str) -> bool {
 async fn read(what: &str, path: &str) -> Result<Secret, String> {
     let bytes =
         Endpoint::file(path).get().await.map_err(|error| format!("{what} {path}: {error}"))?;
-    let text = str::from_utf8(&bytes).map_err(|_| format!("{what} {path}: save it as UTF-8"))?;
+    let text = str::from_utf8(&bytes)
+        .map_err(|_| format!("{what} {path}: not valid UTF-8; save the file as UTF-8"))?;
     Ok(text.trim_start_matches('\u{feff}').trim().into())
 }

@@ -1,5 +1,5 @@
-//! Single calls, the producer and the consumer: version negotiation, wrong advertised listeners,
-//! retries, producer ids.
+//! Tests of single calls, the producer and the consumer: version negotiation, wrong advertised listeners, retries,
+//! producer ids.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,8 +46,7 @@ async fn an_api_that_is_not_offered_is_an_error_before_anything_is_sent() {
     assert_eq!(
         error.to_string(),
         format!(
-            "127.0.0.1:{} does not offer DescribeCluster, which this client speaks in versions \
-             0 to 2",
+            "127.0.0.1:{} does not support DescribeCluster; this client supports versions 0 to 2",
             world.port
         )
     );

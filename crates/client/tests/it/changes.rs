@@ -1,4 +1,4 @@
-//! Administrative calls with lost responses and transient errors.
+//! Tests of admin calls with lost responses and transient errors.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn topic(name: &str) -> NewTopic {
     NewTopic { name: name.to_owned(), partitions: Some(1), ..NewTopic::default() }
 }
 
-/// The topics of a cluster, and the number of requests to create and delete them.
+/// The topics of a mock cluster, and the number of create and delete requests.
 struct Topics {
     there: BTreeSet<String>,
     creations: u32,
@@ -37,7 +37,7 @@ impl Topics {
         encode(&MetadataResponse { topics, ..Default::default() }, version)
     }
 
-    /// The first response is that the controller has moved; the second response is lost.
+    /// The first response is NOT_CONTROLLER; the second response is lost.
     fn create(&mut self, version: i16, request: &CreateTopicsRequest) -> Option<Bytes> {
         self.creations += 1;
         let code = |name: &Str| match self.creations {
@@ -94,7 +94,7 @@ async fn a_change_whose_answer_was_lost_is_not_refused_when_it_is_made_again() {
         created.into_iter().map(|one| one.err().map(|error| error.code)).collect::<Vec<_>>()
     };
     let exists = Some(ErrorCode::TopicAlreadyExists);
-    // Both topics exist in the end, but only one of them was created.
+    // Both topics exist in the end, but this call created only one of them.
     assert_eq!(codes(&["new", "old"]).await, [None, exists]);
     assert_eq!(world.count(ApiKey::CreateTopics), 3);
     assert_eq!(codes(&["new"]).await, [exists]);

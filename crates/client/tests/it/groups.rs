@@ -1,5 +1,4 @@
-//! Group members without a coordinator, with one that moves, and with topics that get new
-//! partitions.
+//! Tests of group members with a missing or changing coordinator, and with topics that gain partitions.
 
 use std::time::Duration;
 
@@ -53,11 +52,11 @@ async fn without_a_coordinator_polls_end_in_time_and_then_say_why() {
     let error = error.await;
     assert_eq!(error.code(), Some(ErrorCode::CoordinatorNotAvailable), "{error}");
     assert!(error.hint().unwrap().contains("offsets.topic.replication.factor"));
-    // It was never a member, so there is no coordinator to tell.
+    // The consumer never joined, so there is no coordinator to notify.
     member.leave().await.unwrap();
 }
 
-/// Between two answers the coordinator has died: another one is looked for.
+/// The coordinator goes down between two responses, so the client looks for a new one.
 #[tokio::test]
 async fn a_coordinator_that_is_no_broker_any_more_is_looked_for_again() {
     let mut asked = 0;

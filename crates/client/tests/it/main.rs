@@ -1,10 +1,6 @@
-//! Tests of the client with a scripted broker in this process. Other tests use real brokers.
+//! Tests of the client against a scripted in-process broker. Other tests use real brokers.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code: a panic is how it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod calls;
 mod changes;
@@ -26,7 +22,7 @@ use ottla_net::{
 };
 use ottla_protocol::*;
 
-/// The broker's handler for a request, with its API, version and frame.
+/// The broker's request handler; it receives the API, the version and the request body.
 type Reply = Box<dyn FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send>;
 
 struct Fake {
@@ -47,7 +43,7 @@ impl Service for Fake {
         let header =
             RequestHeader::decode(&mut reader, api.request_header_version(version)).unwrap();
         let Some(body) = (self.reply.lock().unwrap())(api, version, reader.rest()) else {
-            return Answer::Close("told to".into()).into();
+            return Answer::Close("closed by the test script".into()).into();
         };
         let mut writer = Writer::default();
         let header = ResponseHeader { correlation_id: header.correlation_id };
@@ -66,7 +62,7 @@ fn world(reply: impl FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static
     world_at(|_| reply)
 }
 
-/// As [`world`], with a script that gets the broker's port.
+/// Like [`world`], with a script that receives the broker's port.
 fn world_at<R>(script: impl FnOnce(u16) -> R) -> World
 where
     R: FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
@@ -74,7 +70,7 @@ where
     world_on(0, script)
 }
 
-/// As [`world_at`], on a given free port.
+/// Like [`world_at`], on a given free port.
 fn world_on<R>(port: u16, script: impl FnOnce(u16) -> R) -> World
 where
     R: FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
@@ -100,7 +96,7 @@ impl World {
         options
     }
 
-    /// Number of requests of an API.
+    /// The number of requests received for an API.
     fn count(&self, api: ApiKey) -> usize {
         self.seen().iter().filter(|seen| seen.split(' ').next() == Some(api.name())).count()
     }
@@ -114,7 +110,7 @@ fn encode<M: Message>(message: &M, version: i16) -> Option<Bytes> {
     Some(ottla_codec::encode_to_bytes(message, version).unwrap())
 }
 
-/// A response to ApiVersions with these APIs and versions.
+/// An ApiVersions response with these APIs and versions.
 fn versions(version: i16, offered: &[(ApiKey, i16, i16)]) -> Option<Bytes> {
     let api = |(api, min, max): &(ApiKey, i16, i16)| api_versions_response::ApiVersion {
         api_key: api.key(),
@@ -189,8 +185,7 @@ fn read<M: Message>(version: i16, body: Bytes) -> M {
     M::decode(&mut Reader::new(body), version).unwrap()
 }
 
-/// The responses of a broker that leads topic `t`, which has no records, and coordinates every
-/// group with one member.
+/// The default responses: the broker leads the empty topic `t`, and coordinates every group as a single-member group.
 fn usual(port: u16, partitions: i32, api: ApiKey, version: i16, body: Bytes) -> Option<Bytes> {
     match api {
         ApiKey::ApiVersions => versions(version, &OFFERED),

@@ -1,4 +1,4 @@
-//! Brokers that are down, do not answer, or request a pause.
+//! Tests with brokers that are down, do not respond, or throttle the client.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ fn free_port() -> u16 {
     BoundListener::bind(ListenerOptions::new("X", "127.0.0.1", 0)).unwrap().address().port()
 }
 
-/// A broker of a cluster with these ports and without topics.
+/// A broker in a cluster without topics whose other brokers have these ports.
 fn one_of(others: Vec<u16>) -> World {
     world_at(|own| {
         move |api, version, body: Bytes| match api {
@@ -49,7 +49,7 @@ async fn any_broker_that_is_known_is_asked_and_then_the_bootstrap_addresses() {
     let brokers = async || {
         let answer = async {
             loop {
-                // The first call after a broker has ended may find its connection closed.
+                // The first call after a broker stops may find its connection closed.
                 match client.metadata(Some(&[]), false).await {
                     Ok(metadata) => break metadata,
                     Err(ClientError::Call(_)) => {}
@@ -62,7 +62,7 @@ async fn any_broker_that_is_known_is_asked_and_then_the_bootstrap_addresses() {
     assert_eq!(brokers().await, [first.port, known.port]);
     drop(first.server);
     assert_eq!(brokers().await, [known.port]);
-    // No known broker answers any more, so the client uses the bootstrap addresses again.
+    // No known broker responds any more, so the client falls back to the bootstrap addresses.
     drop(known.server);
     assert_eq!(brokers().await, [last.port]);
 }
@@ -75,8 +75,7 @@ async fn a_broker_that_accepts_and_keeps_silent_does_not_use_up_the_time() {
     options.bootstrap.insert(0, HostPort::from(silent.local_addr().unwrap()));
     in_time(Client::new(options.clone()).metadata(Some(&[]), false)).await.unwrap();
 
-    // With this address only, the call fails after the request timeout, with an error that says
-    // what it was waiting for.
+    // With only this address, the call fails after the request timeout, and the client reports what it was waiting for.
     options.bootstrap.truncate(1);
     options.connection.request_timeout = Duration::from_millis(300);
     let client = Client::new(options);
@@ -85,7 +84,7 @@ async fn a_broker_that_accepts_and_keeps_silent_does_not_use_up_the_time() {
         tokio::join!(client.metadata(Some(&[]), false), waits.next(Duration::from_millis(50)));
     assert!(failed.unwrap_err().is_outage());
     let told = told.unwrap().to_string();
-    assert!(told.starts_with("waiting for the answer of 127.0.0.1:"), "{told}");
+    assert!(told.starts_with("waiting for 127.0.0.1:"), "{told}");
 }
 
 #[tokio::test]

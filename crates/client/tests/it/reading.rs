@@ -1,4 +1,4 @@
-//! Consumers without a group: partitions without a leader, and topics that get new partitions.
+//! Tests of consumers without a group: leaderless partitions, and topics that gain partitions.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use ottla_types::{Offset, PartitionIndex, Timestamp, Uuid};
 
 use super::{encode, in_time, read, usual, world_at};
 
-/// The only record of each partition is the partition's own number.
+/// A Fetch response in which each partition has one record, whose value is the partition index.
 fn answer(version: i16, body: Bytes) -> Option<Bytes> {
     let request: FetchRequest = read(version, body);
     let partition = |asked: &fetch_request::FetchPartition| {
@@ -89,7 +89,7 @@ async fn a_partition_without_a_leader_holds_up_no_other_and_new_ones_are_read_to
     assert_eq!(consumer.hindered(), None);
 }
 
-/// Changes the topic in a normal Metadata response.
+/// Modifies the topic in a default Metadata response.
 fn changed(
     usual: Option<Bytes>,
     version: i16,

@@ -1,4 +1,4 @@
-//! Batches that are too large for the broker.
+//! Tests of the producer with oversized and expiring batches.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

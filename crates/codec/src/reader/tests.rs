@@ -1,4 +1,4 @@
-//! Reading primitive types: values, limits and hostile input.
+//! Tests for reading primitive types: values, limits and malicious input.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -7,53 +7,53 @@ use crate::{protection::kafkas_own, reader::Reader};
 /// Configuration of the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// How long an empty group waits for more members.
+    /// How long the first rebalance of an empty group waits for more members to join.
     pub initial_rebalance_delay: Duration,
-    /// Shortest session timeout a member may ask for.
+    /// The minimum session timeout a member may request.
     pub session_timeout_min: Duration,
-    /// Longest session timeout a member may ask for.
+    /// The maximum session timeout a member may request.
     pub session_timeout_max: Duration,
-    /// Most members of a group.
+    /// The maximum number of members in a group.
     pub members_max: u32,
     /// Consumer groups (KIP-848).
     pub consumer: ConsumerGroups,
-    /// Longest metadata string of a committed offset, in bytes.
+    /// The maximum size of a committed offset's metadata, in bytes.
     pub offset_metadata_bytes_max: u32,
     /// How long a commit may wait for the in-sync replicas.
     pub commit_timeout: Duration,
-    /// How long offsets are kept.
+    /// How long committed offsets are retained.
     pub offsets_retention: Duration,
-    /// How often expired offsets are looked for.
+    /// How often to check for expired offsets.
     pub offsets_retention_check_interval: Duration,
-    /// Bytes read at a time when state is loaded.
+    /// The read buffer size for loading group state, in bytes.
     pub load_buffer_bytes: u64,
-    /// The topic that keeps group state.
+    /// The `__consumer_offsets` topic.
     pub offsets_topic: OffsetsTopic,
 }
 
 /// Configuration of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroups {
-    /// Silence after which a member leaves.
+    /// The time without a heartbeat after which a member is removed.
     pub session_timeout: Bounded,
     /// Heartbeat interval of members.
     pub heartbeat_interval: Bounded,
-    /// Shortest time between two assignments.
+    /// The minimum time between target assignment computations.
     pub assignment_interval: Bounded,
-    /// Most members of a group.
+    /// The maximum number of members in a group.
     pub members_max: u32,
-    /// Assignors by name; the first is for members without a preference.
+    /// Assignor names; the first is the default for members that specify none.
     pub assignors: Vec<String>,
-    /// Which way a group with members may change its protocol, by Kafka's name.
+    /// The value of `group.consumer.migration.policy`: the directions in which a non-empty group may switch protocols.
     pub migration_policy: String,
-    /// How often regular expressions are resolved again.
+    /// How often regex subscriptions are re-resolved.
     pub regex_refresh_interval: Duration,
 }
 
-/// A default time, and the bounds for a group's own value.
+/// A default duration and the bounds for per-group overrides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded {
-    /// Default for groups without a value of their own.
+    /// The default for groups without an override.
     pub value: Duration,
     /// Lower bound.
     pub min: Duration,
@@ -70,19 +70,19 @@ impl Bounded {
         }
     }
 
-    /// A group's own time, within the bounds.
+    /// Clamps a group's override to the bounds.
     pub fn within(&self, own: Duration) -> Duration {
         own.min(self.max).max(self.min)
     }
 
-    /// The time of a group that may have set its own, in milliseconds.
+    /// The effective duration, given a group's optional override in milliseconds.
     pub fn or_own(&self, own: Option<&str>) -> Duration {
         let millis = own.and_then(|text| text.trim().parse().ok());
         millis.map_or(self.value, |millis| self.within(Duration::from_millis(millis)))
     }
 }
 
-/// An assignor by its name, or by its class, which was the only way before Kafka 4.0.
+/// Resolves an assignor by name or by class name, which was the only form before Kafka 4.0.
 fn assignor(name: &str) -> Option<&'static str> {
     match kafkas_own(name).unwrap_or(name) {
         "uniform" | "UniformAssignor" => Some("uniform"),
@@ -102,7 +102,7 @@ impl ConsumerGroups {
         }
         let all_known = listed.iter().all(|name| assignor(name).is_some());
         r.require(!assignors.is_empty() && all_known, || {
-            "group.consumer.assignors must name assignors that there are: uniform, range".to_owned()
+            "group.consumer.assignors must list one or more of the supported assignors: uniform, range".to_owned()
         });
         Self {
             session_timeout: Bounded::read(r, "consumer", "session.timeout"),
@@ -116,16 +116,16 @@ impl ConsumerGroups {
     }
 }
 
-/// Shape of the topic that keeps group state.
+/// Settings of the `__consumer_offsets` topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetsTopic {
-    /// Partitions; not to be changed once the topic exists.
+    /// The number of partitions; must not change after the topic is created.
     pub partitions: u32,
-    /// Replicas of each.
+    /// The replication factor.
     pub replication_factor: u32,
-    /// Segment size.
+    /// The segment size in bytes.
     pub segment_bytes: u32,
-    /// Number of the codec of group records, as in batch attributes.
+    /// The compression codec id for group records, as in batch attributes.
     pub compression_codec: u8,
 }
 

@@ -1,31 +1,31 @@
-//! Who may read the HTTP listener, and its certificate.
+//! Authentication and TLS settings of the HTTP listener.
 //!
-//! Files with secrets are only named here; the node reads them.
+//! Secret files are only referenced by path here; the node reads them.
 
 use ottla_types::Secret;
 
 use super::security::{ClientAuth, StoreConfig, TlsConfig, key_store_password, secret_of};
 use crate::reader::Reader;
 
-/// Protection of the HTTP listener.
+/// Security settings of the HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpConfig {
-    /// Name that goes with the password.
+    /// The username for HTTP Basic authentication.
     pub user: String,
-    /// Password of clients that log in with HTTP's basic scheme.
+    /// The password for HTTP Basic authentication.
     pub password: Option<SecretSource>,
-    /// Token of clients that log in with the bearer scheme.
+    /// The token for Bearer authentication.
     pub token: Option<SecretSource>,
-    /// Certificate; `None` for plain HTTP.
+    /// The TLS settings; `None` for plain HTTP.
     pub tls: Option<TlsConfig>,
 }
 
-/// Where a secret is.
+/// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretSource {
-    /// In the configuration.
+    /// Inline in the configuration.
     Given(Secret),
-    /// In this file, which has nothing else.
+    /// The path of a file that contains only the secret.
     File(String),
 }
 
@@ -39,19 +39,19 @@ impl HttpConfig {
         }
     }
 
-    /// Whether clients must log in.
+    /// Whether clients must authenticate.
     pub fn has_login(&self) -> bool {
         self.password.is_some() || self.token.is_some()
     }
 }
 
-/// A secret under its key, or in the file that `KEY.file` names.
+/// Reads the source of a secret from the key `name` or from `{name}.file`.
 fn secret(r: &mut Reader<'_>, name: &str) -> Option<SecretSource> {
     let key_of_file = format!("{name}.file");
     let file = r.text(&key_of_file).filter(|path| !path.trim().is_empty());
     let given = secret_of(r.value(name));
     r.require(file.is_none() || given.is_none(), || {
-        format!("{name} and {key_of_file} exclude each other: set one of them")
+        format!("{name} and {key_of_file} are mutually exclusive: set only one of them")
     });
     given.map(SecretSource::Given).or_else(|| file.map(SecretSource::File))
 }
@@ -63,8 +63,7 @@ fn tls(r: &mut Reader<'_>) -> Option<TlsConfig> {
         key_store_password(r.value("ottla.http.ssl.keystore.password"), location.is_some(), &kind);
     let key_password = secret_of(r.value("ottla.http.ssl.key.password"));
     r.require(location.is_some() || (password.is_none() && key_password.is_none()), || {
-        "ottla.http.ssl.keystore.password and ottla.http.ssl.key.password need \
-         ottla.http.ssl.keystore.location"
+        "ottla.http.ssl.keystore.password and ottla.http.ssl.key.password require ottla.http.ssl.keystore.location"
             .to_owned()
     });
     Some(TlsConfig {

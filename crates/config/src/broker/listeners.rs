@@ -1,6 +1,6 @@
-//! Listeners, advertised addresses, and their rules.
+//! Listeners, advertised listeners and their validation.
 //!
-//! The rules are Kafka's.
+//! The validation rules match Kafka's.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -13,12 +13,12 @@ use crate::{
     value::split_list,
 };
 
-/// A role of a node.
+/// The roles of a node (`process.roles`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// It serves clients.
+    /// Whether the node is a broker.
     pub broker: bool,
-    /// It is part of the metadata quorum.
+    /// Whether the node is a KRaft controller.
     pub controller: bool,
 }
 
@@ -29,7 +29,7 @@ impl Roles {
         Self { broker: has("broker"), controller: has("controller") }
     }
 
-    /// Whether it does both.
+    /// Whether the node runs in combined mode, as both broker and controller.
     pub fn is_combined(self) -> bool {
         self.broker && self.controller
     }
@@ -40,30 +40,30 @@ impl Roles {
 pub struct Listeners {
     /// All listeners of this node.
     pub all: Vec<Listener>,
-    /// Addresses of its broker part for clients and brokers.
+    /// The advertised broker listeners, used by clients and other brokers.
     pub advertised: Vec<Listener>,
-    /// Addresses of its controller part.
+    /// The advertised controller listeners.
     pub advertised_controller: Vec<Listener>,
     /// Names of controller listeners; brokers use the first to reach controllers.
     pub controller_names: Vec<String>,
-    /// Listener that brokers use among themselves.
+    /// The name of the inter-broker listener.
     pub inter_broker: String,
     /// Security protocol of every known listener name.
     pub protocols: BTreeMap<String, SecurityProtocol>,
 }
 
 impl Listeners {
-    /// Listeners of the broker part.
+    /// The broker listeners.
     pub fn broker(&self) -> impl Iterator<Item = &Listener> {
         self.all.iter().filter(|listener| !self.is_controller(&listener.name))
     }
 
-    /// Listeners of the controller part.
+    /// The controller listeners.
     pub fn controller(&self) -> impl Iterator<Item = &Listener> {
         self.all.iter().filter(|listener| self.is_controller(&listener.name))
     }
 
-    /// Whether controllers use this listener name.
+    /// Whether `name` is a controller listener name.
     pub fn is_controller(&self, name: &str) -> bool {
         self.controller_names.iter().any(|other| other == name)
     }
@@ -101,7 +101,7 @@ impl Listeners {
     }
 }
 
-/// The protocol map; when it is not set, every controller listener is PLAINTEXT unless TLS or
+/// Reads `listener.security.protocol.map`. If it is not set, controller listeners default to PLAINTEXT unless TLS or
 /// SASL is in use.
 fn protocols(
     r: &mut Reader<'_>,
@@ -184,15 +184,15 @@ fn distinct_ports(r: &mut Reader<'_>, all: &[Listener]) {
     }
 }
 
-/// Treats `::` like a missing host: it means every interface, and clients cannot connect to it. `0.0.0.0` is refused by
-/// the rules, as in Kafka.
+/// Treats `::` like a missing host: it means all interfaces, and clients cannot connect to it. Validation rejects
+/// `0.0.0.0`, as in Kafka.
 fn without_wildcard(mut listener: Listener) -> Listener {
     listener.host = listener.host.filter(|host| host != "::");
     listener
 }
 
-/// Addresses of the controller part: advertised ones, else the listeners themselves; the default
-/// listener on a wildcard address takes this node's address in `controller.quorum.voters`.
+/// Computes the advertised controller listeners, falling back to the bound addresses. If the first controller listener
+/// is bound to a wildcard address, it advertises this node's address from `controller.quorum.voters`.
 fn advertised_controller(
     names: &[String],
     given: &[Listener],

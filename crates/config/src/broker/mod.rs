@@ -1,8 +1,8 @@
-//! The configuration of a node, as typed values.
+//! The typed configuration of a node.
 //!
-//! Read from texts by [`BrokerConfig::read`], at the start and again when dynamic configs change.
-//! Each part implements `PartialEq`, in order to detect changes. Times are [`Duration`]s, sizes are
-//! bytes, and "no limit" is `None`.
+//! [`BrokerConfig::read`] parses it from raw strings at startup and whenever dynamic configs change. Each section
+//! implements `PartialEq` so that changes can be detected. Times are [`Duration`]s, sizes are in bytes, and `None`
+//! means unlimited.
 
 mod group;
 mod http;
@@ -45,10 +45,10 @@ use crate::{
     settings::Texts,
 };
 
-/// The whole configuration of a node.
+/// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerConfig {
-    /// Number of this node.
+    /// The node id.
     pub node_id: NodeId,
     /// Roles of this node.
     pub roles: Roles,
@@ -56,31 +56,31 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// Listeners and advertised addresses.
     pub listeners: Listeners,
-    /// Protection of listeners and connections, and who may do what.
+    /// TLS, authentication and authorization.
     pub security: SecurityConfig,
-    /// How it finds and joins the metadata quorum.
+    /// How the node finds and joins the metadata quorum.
     pub quorum: QuorumConfig,
-    /// Where it keeps data.
+    /// Data and metadata directories.
     pub dirs: DirConfig,
-    /// Sockets and limits on connections.
+    /// Socket settings and connection limits.
     pub network: NetworkConfig,
-    /// Retention, recovery and checkpoints of logs.
+    /// Log retention, recovery and checkpoints.
     pub logs: LogConfig,
-    /// How logs are compacted.
+    /// Log compaction.
     pub cleaner: CleanerConfig,
-    /// How logs are verified in the background.
+    /// Background verification of logs.
     pub scrub: ScrubConfig,
-    /// How topics are created and deleted.
+    /// Topic creation and deletion.
     pub topics: TopicPolicy,
-    /// Configs of a topic without overrides.
+    /// The default topic configs, before overrides.
     pub topic_defaults: TopicConfig,
-    /// Limits and waits of replication.
+    /// Replication limits and timeouts.
     pub replication: ReplicationConfig,
-    /// How clients' quotas are measured.
+    /// Sampling windows for client quotas.
     pub quotas: QuotaConfig,
-    /// How Fetch is answered.
+    /// Fetch request handling.
     pub fetch: FetchConfig,
-    /// Registration and heartbeats of the broker at the controller.
+    /// Broker registration and heartbeats to the controller.
     pub lifecycle: LifecycleConfig,
     /// Settings of the controller.
     pub controller: ControllerConfig,
@@ -92,192 +92,192 @@ pub struct BrokerConfig {
     pub streams: StreamsConfig,
     /// Transactions.
     pub transactions: TransactionConfig,
-    /// Idle time after which a producer's sequence state is forgotten.
+    /// The idle time after which a producer id and its sequence state expire.
     pub producer_id_expiration: Duration,
-    /// Largest push of a client's metrics, compressed or not.
+    /// The maximum size of a client telemetry push, compressed or not.
     pub telemetry_max_bytes: u32,
-    /// Address of metrics and health; `None` turns them off.
+    /// The address of the metrics and health endpoints; `None` disables them.
     pub http_listener: Option<HostPort>,
-    /// Protection of that address.
+    /// Authentication and TLS for the HTTP listener.
     pub http: HttpConfig,
-    /// File with the rules by which metrics are named.
+    /// The path of the metric naming rules file.
     pub metrics_rules: Option<String>,
-    /// Where metrics are pushed to, and how often.
+    /// The OTLP endpoint that metrics are pushed to, and the push interval.
     pub otlp: Option<(HostPort, Duration)>,
-    /// One in this many requests is sent to the collector as a trace; 0 for none.
+    /// One in this many requests is exported to the collector as a trace; 0 disables tracing.
     pub trace_every: u64,
-    /// How batches are checked on produce.
+    /// How produced batches are validated.
     pub validation: ProduceValidation,
 }
 
-/// How batches are checked on produce.
+/// How produced batches are validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProduceValidation {
-    /// Header and checksum; records only where a rule requires it.
+    /// Validates the header and checksum, and individual records only where a rule requires it.
     Header,
-    /// Every record, as Kafka does.
+    /// Validates every record, as Kafka does.
     Records,
 }
 
 /// How a node finds and joins the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// Fixed voters; empty when they are kept in the log.
+    /// The static voters; empty for a dynamic quorum, whose voters are stored in the metadata log.
     pub voters: Vec<Voter>,
-    /// Controllers to ask first.
+    /// The controllers to contact first when discovering the quorum.
     pub bootstrap_servers: Vec<HostPort>,
     /// How long a candidate waits for votes.
     pub election_timeout: Duration,
-    /// Silence of the leader after which a voter becomes a candidate.
+    /// The time without contact with the leader after which a voter becomes a candidate.
     pub fetch_timeout: Duration,
-    /// Most bytes of one answer to a metadata Fetch.
+    /// The maximum size of a metadata Fetch response, in bytes.
     pub fetch_bytes_max: u64,
-    /// Most bytes of one FetchSnapshot answer.
+    /// The maximum size of a FetchSnapshot response, in bytes.
     pub fetch_snapshot_bytes_max: u64,
-    /// Whether an observing controller asks to become a voter.
+    /// Whether an observer controller automatically requests to become a voter.
     pub auto_join: bool,
 }
 
-/// Where a node keeps data.
+/// A node's data and metadata directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirConfig {
-    /// Data directories, at least one.
+    /// The log directories; never empty.
     pub log_dirs: Vec<String>,
     /// Directory of the metadata log.
     pub metadata_log_dir: String,
-    /// Directories that get no new partitions.
+    /// Directories in which no new partitions are placed.
     pub cordoned_log_dirs: Vec<String>,
 }
 
-/// Sockets and limits on connections.
+/// Socket settings and connection limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkConfig {
-    /// SO_SNDBUF; `None` keeps the system's choice.
+    /// SO_SNDBUF; `None` uses the OS default.
     pub send_buffer_bytes: Option<u64>,
-    /// SO_RCVBUF; `None` keeps the system's choice.
+    /// SO_RCVBUF; `None` uses the OS default.
     pub receive_buffer_bytes: Option<u64>,
-    /// Largest request.
+    /// The maximum request size.
     pub request_bytes_max: u64,
-    /// Bytes of requests over all connections; `None` lets the broker choose.
+    /// The maximum total size of queued requests across all connections; `None` lets the broker choose.
     pub queued_bytes_max: Option<u64>,
-    /// Connections that may wait to be accepted; `None` lets the broker choose.
+    /// The listen backlog size; `None` lets the broker choose.
     pub listen_backlog: Option<u32>,
-    /// Most connections of the broker.
+    /// The broker-wide connection limit.
     pub connections_max: u32,
-    /// Most connections from one address.
+    /// The connection limit per IP address.
     pub connections_per_ip_max: u32,
-    /// Exceptions from that limit by host.
+    /// Per-host overrides of the per-IP limit.
     pub connections_per_ip_overrides: Vec<(String, u32)>,
-    /// Most new connections a second.
+    /// The maximum number of new connections per second.
     pub connection_rate_max: u32,
-    /// Most connections of single listeners, by name.
+    /// Connection limits by listener name.
     pub listener_connections_max: Vec<(String, u32)>,
-    /// Most new connections a second of single listeners, by name.
+    /// Limits on new connections per second, by listener name.
     pub listener_connection_rate_max: Vec<(String, u32)>,
-    /// Idle time after which a connection is closed; `None` never.
+    /// The idle time after which a connection is closed; `None` disables the timeout.
     pub idle_max: Option<Duration>,
-    /// First timeout for opening a connection to another node.
+    /// The initial timeout for connecting to another node.
     pub setup_timeout: Duration,
-    /// How long this node waits for answers to its own requests.
+    /// The timeout for requests that this node sends.
     pub request_timeout: Duration,
-    /// How long it waits for answers of the active controller.
+    /// The timeout for requests to the active controller.
     pub controller_timeout: Duration,
 }
 
-/// Retention, recovery and checkpoints of logs.
+/// Log retention, recovery and checkpoint settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
     /// How often segments are checked for deletion.
     pub retention_check_interval: Duration,
-    /// Threads for each directory that open partitions at the start, and segments of one.
+    /// The number of threads per log directory that load partitions, and a partition's segments, at startup.
     pub recovery_threads: u32,
     /// How often recovery points are written.
     pub recovery_point_checkpoint_interval: Duration,
-    /// Pause after the start before background work begins.
+    /// The delay after startup before background tasks begin.
     pub initial_task_delay: Duration,
 }
 
-/// How logs are compacted.
+/// Log cleaner (compaction) settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CleanerConfig {
-    /// Whether logs are compacted.
+    /// Whether the log cleaner runs.
     pub enabled: bool,
-    /// Most threads that compact at a time.
+    /// The maximum number of concurrent cleaner threads.
     pub threads: u32,
-    /// Pause before the next check when there was nothing to compact.
+    /// The delay before the next check when there is nothing to compact.
     pub backoff: Duration,
-    /// Memory of all threads for remembering keys.
+    /// The total size of the deduplication buffers (offset maps) across all threads.
     pub dedupe_bytes: u64,
-    /// Maximum fill level of that memory, between 0 and 1.
+    /// The maximum load factor of the deduplication buffer, between 0 and 1.
     pub load_factor: f64,
-    /// Memory of all threads for reading and writing.
+    /// The total size of the I/O buffers across all threads.
     pub io_buffer_bytes: u64,
-    /// Most bytes that all threads read and write in a second; `None` any.
+    /// The limit on bytes read and written per second across all threads; `None` is unlimited.
     pub io_bytes_per_second: Option<f64>,
 }
 
-/// How logs are verified in the background.
+/// Settings of the scrubber, which verifies logs in the background.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrubConfig {
-    /// Bytes that are read in a second; 0 for none.
+    /// The read rate in bytes per second; 0 disables scrubbing.
     pub bytes_per_second: u64,
-    /// Time from the beginning of one pass to the next.
+    /// The time between the starts of consecutive passes.
     pub interval: Duration,
 }
 
-/// How topics are created and deleted.
+/// Topic creation and deletion settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicPolicy {
-    /// Whether a topic is created when a client asks for one that does not exist.
+    /// Whether a missing topic is created automatically when a client requests it.
     pub auto_create: bool,
     /// Whether topics may be deleted.
     pub delete_enabled: bool,
-    /// Partitions when a request does not say.
+    /// The default number of partitions.
     pub partitions: u32,
-    /// Replicas when a request does not say.
+    /// The default replication factor.
     pub replication_factor: u32,
-    /// Replicas and partitions of the transaction state topic.
+    /// Settings of the transaction state topic.
     pub transaction_log: InternalTopic,
-    /// Replicas and partitions of the share state topic.
+    /// Settings of the share state topic.
     pub share_log: InternalTopic,
 }
 
-/// Shape of an internal topic.
+/// Settings of an internal topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// Partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Replicas of each.
+    /// The replication factor.
     pub replication_factor: u32,
-    /// In-sync replicas that a write needs.
+    /// The minimum ISR size for writes.
     pub min_insync_replicas: u32,
     /// Segment size.
     pub segment_bytes: u32,
 }
 
-/// How Fetch is answered.
+/// Fetch request settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchConfig {
-    /// Most bytes of records in one answer.
+    /// The maximum bytes of records in one response.
     pub bytes_max: u64,
-    /// Sessions kept at the same time (KIP-227).
+    /// The maximum number of cached fetch sessions (KIP-227).
     pub session_slots: u32,
-    /// Most partitions in one DescribeTopicPartitions answer.
+    /// The maximum number of partitions in one DescribeTopicPartitions response.
     pub describe_partitions_max: u32,
 }
 
-/// Registration and heartbeats of the broker at the controller.
+/// Broker registration and heartbeat settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LifecycleConfig {
-    /// How often the broker tells the controller that it is alive.
+    /// The interval between heartbeats to the controller.
     pub heartbeat_interval: Duration,
     /// `log.dir.failure.timeout.ms`: how long the broker may take to report a failed log directory.
     pub directory_failure_timeout: Duration,
-    /// Silence after which the controller fences a broker.
+    /// The time without a heartbeat after which the controller fences a broker.
     pub session_timeout: Duration,
     /// How long a starting broker tries to register.
     pub registration_timeout: Duration,
-    /// Whether leadership is handed over before stopping.
+    /// Whether the broker performs a controlled shutdown, handing over leadership before it stops.
     pub controlled_shutdown: bool,
 }
 
@@ -286,29 +286,29 @@ pub struct LifecycleConfig {
 pub struct ControllerConfig {
     /// Bytes of new records after which a snapshot is written.
     pub snapshot_bytes: u64,
-    /// Longest time between snapshots; `None` sets none.
+    /// The maximum time between snapshots; `None` disables time-based snapshots.
     pub snapshot_interval: Option<Duration>,
-    /// How often an idle leader writes a no-op record; `None` never.
+    /// How often an idle leader writes a no-op record; `None` disables these records.
     pub idle_interval: Option<Duration>,
     /// Segment size of the metadata log.
     pub segment_bytes: u32,
     /// Age after which a segment of the metadata log is rolled.
     pub segment_age: Duration,
-    /// Size above which old metadata is deleted; `None` never.
+    /// The size above which old metadata is deleted; `None` is unlimited.
     pub retention_bytes: Option<u64>,
-    /// Age above which old metadata is deleted; `None` never.
+    /// The age after which old metadata is deleted; `None` is unlimited.
     pub retention_age: Option<Duration>,
-    /// How often leadership is given back to preferred replicas; `None` never.
+    /// How often leadership is moved back to preferred replicas; `None` disables this.
     pub leader_rebalance_interval: Option<Duration>,
-    /// How often leaderless partitions are looked at.
+    /// How often leaderless partitions are checked for an unclean election.
     pub unclean_election_interval: Duration,
 }
 
 impl BrokerConfig {
-    /// Reads and checks the texts of all broker keys, as a file and dynamic configs give them.
+    /// Parses and validates the raw values of all broker keys, from the config file and dynamic configs.
     ///
     /// # Errors
-    /// All errors: first of single keys in the order of the table, then of rules between keys.
+    /// Returns all errors: first those of individual keys in table order, then violations of cross-key rules.
     pub fn read(texts: &Texts) -> Result<Self, Vec<ConfigError>> {
         let texts = with_node_id(texts);
         let mut reader = Reader::new(&texts);
@@ -428,7 +428,7 @@ impl DirConfig {
 
 impl NetworkConfig {
     fn read(r: &mut Reader<'_>, texts: &Texts) -> Self {
-        // Kafka's default lets only a tenth of a large batch travel at a time.
+        // Kafka's default allows only a tenth of a large batch to be in flight at a time.
         let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
         Self {
             send_buffer_bytes: buffer("socket.send.buffer.bytes"),
@@ -534,7 +534,7 @@ impl ControllerConfig {
     }
 }
 
-/// Sets each of `node.id` and `broker.id` by the other one if it is missing.
+/// Fills in `node.id` from `broker.id`, or vice versa, if only one of them is set.
 pub(crate) fn with_node_id(texts: &Texts) -> Texts {
     let mut texts = texts.clone();
     match (texts.get("node.id").cloned(), texts.get("broker.id").cloned()) {

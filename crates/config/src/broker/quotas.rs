@@ -1,24 +1,24 @@
-//! How quotas are measured; how large they are is in the metadata.
+//! Quota sampling windows. The quota values themselves are stored in the cluster metadata.
 
 use std::time::Duration;
 
 use crate::reader::Reader;
 
-/// Over which time a quota is measured.
+/// The window over which a quota is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaWindow {
-    /// Samples that count.
+    /// The number of samples retained.
     pub samples: u32,
-    /// Length of one of them.
+    /// The duration of each sample.
     pub sample_length: Duration,
 }
 
-/// How clients' quotas are measured.
+/// Sampling windows for client quotas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaConfig {
-    /// Of bytes, requests and connections.
+    /// The window for byte-rate, request and connection quotas.
     pub clients: QuotaWindow,
-    /// Of partitions that are created and deleted.
+    /// The window for controller mutation quotas (partitions created and deleted).
     pub controller: QuotaWindow,
 }
 

@@ -1,40 +1,40 @@
-//! How replicas follow their leaders.
+//! Replication settings.
 
 use std::time::Duration;
 
 use super::quotas::QuotaWindow;
 use crate::reader::Reader;
 
-/// Limits and waits of replication.
+/// Replication limits and timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationConfig {
-    /// How often high watermarks are written.
+    /// How often high watermarks are checkpointed.
     pub high_watermark_checkpoint_interval: Duration,
-    /// Whether consumers are sent to an in-sync replica in their own rack.
+    /// Whether consumers are redirected to an in-sync replica in their own rack.
     pub rack_aware_reads: bool,
-    /// A follower that has not caught up for this long is not in sync.
+    /// A follower that has not caught up for this long is removed from the ISR.
     pub lag_max: Duration,
-    /// Connections to each broker that leads partitions with a replica here.
+    /// The number of fetcher connections to each source broker.
     pub fetchers: u32,
-    /// Longest pause of a follower after a failed Fetch.
+    /// The maximum backoff after a failed follower Fetch.
     pub fetch_backoff: Duration,
-    /// How long a follower waits for an answer.
+    /// How long a follower waits for a response.
     pub socket_timeout: Duration,
     /// How long a leader may hold a follower's Fetch.
     pub fetch_wait_max: Duration,
-    /// Bytes for which a leader holds a follower's Fetch.
+    /// The minimum bytes a leader waits for before responding to a follower's Fetch.
     pub fetch_bytes_min: u64,
-    /// Bytes of one partition that a follower asks for.
+    /// The maximum bytes a follower requests per partition.
     pub fetch_bytes_max: u64,
-    /// Bytes that a follower asks for in one answer.
+    /// The maximum bytes a follower requests per response.
     pub fetch_response_bytes_max: u64,
-    /// Bytes a second that are moved between log directories.
+    /// The rate limit for moving replicas between log directories, in bytes per second.
     pub alter_dirs_bytes_per_second: u64,
-    /// Bytes a second that throttled followers get from this leader.
+    /// The leader-side replication throttle, in bytes per second.
     pub leader_bytes_per_second: u64,
-    /// Bytes a second that throttled replicas here take from their leaders.
+    /// The follower-side replication throttle, in bytes per second.
     pub follower_bytes_per_second: u64,
-    /// Over which time those rates are measured.
+    /// The window over which the replication throttles are measured.
     pub quota_window: QuotaWindow,
 }
 

@@ -1,7 +1,7 @@
-//! Protection of listeners and of this node's own connections, and who may do what.
+//! TLS, authentication and authorization settings, for listeners and for this node's outbound connections.
 //!
-//! As in Kafka, `listener.name.X.KEY` is before `KEY` for the listener X, in lower case. What SASL
-//! needs for one mechanism is in `listener.name.X.MECHANISM.KEY`.
+//! As in Kafka, `listener.name.X.KEY` overrides `KEY` for listener X, whose name is written in lower case.
+//! Per-mechanism SASL settings use `listener.name.X.MECHANISM.KEY`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,63 +17,63 @@ use crate::{
     value::Value,
 };
 
-/// Protection of a node.
+/// The security settings of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecurityConfig {
-    /// Each listener that has a protocol other than PLAINTEXT, by its name: those of this node, and
-    /// those of brokers and controllers that it connects to.
+    /// All non-PLAINTEXT listeners by name: this node's own, and the broker and controller listeners that it connects
+    /// to.
     pub listeners: BTreeMap<String, ListenerSecurity>,
-    /// Mechanism with which this node logs in at other brokers.
+    /// The SASL mechanism this node uses to authenticate to other brokers.
     pub inter_broker_mechanism: String,
-    /// Mechanism with which this node logs in at controllers.
+    /// The SASL mechanism this node uses to authenticate to controllers.
     pub controller_mechanism: String,
-    /// Who may do what; without it everyone may do everything.
+    /// Authorizer settings; `None` allows all operations.
     pub authorizer: Option<AuthorizerConfig>,
-    /// Delegation tokens; without a secret there are none.
+    /// Delegation token settings; `None` if no secret key is configured, which disables tokens.
     pub tokens: Option<TokenConfig>,
-    /// Pause before a client is told that its login failed, against guessing.
+    /// The delay before reporting a failed authentication to the client, to slow down password guessing.
     pub failed_login_delay: Duration,
 }
 
-/// Protection of one listener, and of connections to it.
+/// The security settings of one listener and of connections to it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListenerSecurity {
-    /// Its protocol.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// Certificates and rules of TLS.
+    /// TLS settings.
     pub tls: TlsConfig,
-    /// How clients log in.
+    /// SASL settings.
     pub sasl: SaslConfig,
 }
 
-/// Certificates and rules of TLS: Kafka's `ssl.*`.
+/// TLS settings: Kafka's `ssl.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// Own certificate and key.
+    /// The key store with this node's certificate and private key.
     pub key_store: StoreConfig,
-    /// Password of the private key, if it is another one than the file's.
+    /// The private key's password, if it differs from the key store's.
     pub key_password: Option<Secret>,
-    /// Own private key as PEM text.
+    /// The private key in PEM format.
     pub key: Option<Secret>,
     /// Trusted certificates.
     pub trust_store: StoreConfig,
-    /// `TLSv1.2`, `TLSv1.3`.
+    /// The enabled protocol versions: `TLSv1.2`, `TLSv1.3`.
     pub protocols: Vec<String>,
-    /// Cipher suites by their names in Java; none stands for all.
+    /// The enabled cipher suites by Java name; empty enables all.
     pub cipher_suites: Vec<String>,
-    /// Whether clients show a certificate.
+    /// Whether clients present a certificate.
     pub client_auth: ClientAuth,
-    /// Whether the name in the certificate of a server that this node connects to must fit.
+    /// Whether outbound connections verify the server's hostname against its certificate.
     pub checks_host: bool,
-    /// How the name in a client's certificate becomes a user.
+    /// The rules that map a client certificate's distinguished name to a principal.
     pub principal_rules: String,
-    /// Whether a new certificate may have another distinguished name.
+    /// Whether a reloaded certificate may have a different distinguished name.
     pub allows_dn_changes: bool,
-    /// Whether a new certificate may have other alternative names.
+    /// Whether a reloaded certificate may have different subject alternative names.
     pub allows_san_changes: bool,
 }
 
-/// A file with keys or certificates, or PEM text in its place.
+/// A key store or trust store: a file, or inline PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreConfig {
     /// Path of the file.
@@ -82,81 +82,81 @@ pub struct StoreConfig {
     pub kind: String,
     /// Password of the file.
     pub password: Option<Secret>,
-    /// Certificates as PEM text.
+    /// Inline certificates in PEM format.
     pub certificates: Option<Secret>,
 }
 
-/// Whether clients show a certificate.
+/// Whether clients present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No client certificate is requested.
     None,
-    /// They may.
+    /// A client certificate is optional.
     Requested,
-    /// They must.
+    /// A client certificate is required.
     Required,
 }
 
-/// How clients log in at a listener: Kafka's `sasl.*`.
+/// The SASL settings of a listener: Kafka's `sasl.*`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SaslConfig {
-    /// What is offered, in upper case.
+    /// The enabled mechanisms, in upper case.
     pub mechanisms: Vec<String>,
-    /// JAAS lines by mechanism, in upper case.
+    /// JAAS configurations by upper-case mechanism name.
     pub jaas: BTreeMap<String, Secret>,
-    /// Time after which a client must log in again, by mechanism; none where it need not.
+    /// The time after which a client must re-authenticate, by mechanism. Mechanisms without a limit are absent.
     pub max_reauth: BTreeMap<String, Duration>,
-    /// Largest message of a login.
+    /// The maximum size of a message during authentication.
     pub receive_max: usize,
-    /// `sasl.kerberos.service.name`: name of the brokers' service.
+    /// `sasl.kerberos.service.name`: the brokers' Kerberos service name.
     pub kerberos_service: Option<String>,
-    /// `sasl.kerberos.principal.to.local.rules`: how a name of Kerberos becomes that of a user.
+    /// `sasl.kerberos.principal.to.local.rules`: maps Kerberos principals to short names.
     pub kerberos_rules: Vec<String>,
-    /// Whose tokens OAUTHBEARER takes; without it, unsecured tokens.
+    /// The identity provider whose tokens OAUTHBEARER accepts; `None` accepts unsecured tokens.
     pub issuer: Option<IssuerConfig>,
-    /// What is set of `sasl.oauthbearer.*` and `sasl.login.*`, and whether CRLs are fetched, by name, for connections to an
-    /// identity provider.
+    /// The settings with which this node obtains its own tokens from an identity provider, by key: the configured
+    /// `sasl.oauthbearer.*` and `sasl.login.*` values, and whether CRLs are fetched.
     pub own_tokens: BTreeMap<String, Secret>,
 }
 
-/// An identity provider, and what a token of it must say: Kafka's `sasl.oauthbearer.*`.
+/// An identity provider and the claims required of its tokens: Kafka's `sasl.oauthbearer.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerConfig {
-    /// Where its keys are.
+    /// The JWKS endpoint URL.
     pub keys_url: String,
-    /// How often they are fetched.
+    /// The JWKS refresh interval.
     pub refresh: Duration,
-    /// Pause after a first attempt that has failed.
+    /// The backoff after the first failed fetch.
     pub retry_first: Duration,
-    /// Longest pause after that.
+    /// The maximum retry backoff.
     pub retry_max: Duration,
-    /// A token has to be for one of these.
+    /// The expected audiences; a token must name one of them.
     pub audiences: Vec<String>,
-    /// Who has to have made it.
+    /// The expected issuer.
     pub name: Option<String>,
-    /// By how much clocks may differ.
+    /// The tolerated clock skew.
     pub clock_skew: Duration,
-    /// The claim with the scope.
+    /// The claim that contains the scope.
     pub scope_claim: String,
-    /// The claim with the user.
+    /// The claim that contains the principal name.
     pub user_claim: String,
 }
 
-/// Rules of Kafka's StandardAuthorizer.
+/// Settings of Kafka's StandardAuthorizer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthorizerConfig {
-    /// Users who may do everything, as `User:name`.
+    /// Super users, as `User:name`.
     pub super_users: Vec<String>,
-    /// Whether everyone may use a resource that no ACL names.
+    /// Whether everyone may access a resource that has no ACLs.
     pub allows_without_acl: bool,
 }
 
-/// Delegation tokens.
+/// Delegation token settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenConfig {
-    /// Secret from which they are made.
+    /// The secret key used to generate and verify tokens.
     pub secret: Secret,
-    /// Longest life of a token.
+    /// The maximum lifetime of a token.
     pub lifetime_max: Duration,
     /// Time after which a token must be renewed.
     pub expiry: Duration,
@@ -194,10 +194,10 @@ impl SecurityConfig {
     }
 }
 
-/// Keys of one listener.
+/// Reads configs with one listener's overrides applied.
 struct Keys<'a> {
     r: &'a Reader<'a>,
-    /// Its name in lower case.
+    /// The listener name in lower case.
     listener: String,
 }
 
@@ -239,14 +239,14 @@ impl Keys<'_> {
         }
     }
 
-    /// As [`Self::value`], for keys that OAUTHBEARER may have for itself.
+    /// Like [`Self::value`], but an override for the OAUTHBEARER mechanism takes precedence.
     fn of_tokens(&self, name: &str) -> Value {
         let key = table::broker_key(name);
         let set = self.of_mechanism("OAUTHBEARER", name);
         set.and_then(|text| key?.parse(text).ok()).unwrap_or_else(|| self.value(name))
     }
 
-    /// The text of a key that each mechanism has for itself, or of the plain one.
+    /// The raw value of a per-mechanism key, falling back to the listener's value and then the unprefixed key.
     fn of_mechanism(&self, mechanism: &str, name: &str) -> Option<&str> {
         let (listener, mechanism) = (&self.listener, mechanism.to_lowercase());
         let own = format!("listener.name.{listener}.{mechanism}.{name}");
@@ -303,7 +303,7 @@ impl SaslConfig {
     fn read(keys: &Keys<'_>) -> Self {
         let mechanisms = keys.list("sasl.enabled.mechanisms");
         let mechanisms: Vec<String> = mechanisms.iter().map(|name| name.to_uppercase()).collect();
-        // A node logs in elsewhere with mechanisms that it may not offer itself.
+        // Outbound connections may use mechanisms that this node does not enable on its own listeners.
         let own = ["sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol"];
         let used = own.iter().filter_map(|name| Some(keys.r.text(name)?.to_uppercase()));
         let all: Vec<String> = mechanisms.iter().cloned().chain(used).collect();
@@ -334,7 +334,7 @@ impl SaslConfig {
     }
 }
 
-/// The settings with which a node gets tokens for itself.
+/// The settings with which a node obtains its own OAuth tokens.
 fn own_tokens(keys: &Keys<'_>) -> BTreeMap<String, Secret> {
     let is_meant =
         |name: &str| name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.");
@@ -348,8 +348,8 @@ fn own_tokens(keys: &Keys<'_>) -> BTreeMap<String, Secret> {
 }
 
 impl IssuerConfig {
-    /// The provider, if Kafka's class for signed tokens or the address of keys is set. A class for unsecured ones that is
-    /// set counts more than an address, which may be for other listeners.
+    /// Returns the provider if Kafka's validator class for signed tokens or a JWKS URL is configured. An explicit
+    /// unsecured validator class overrides the URL, which may be intended for other listeners.
     fn read(keys: &Keys<'_>) -> Option<Self> {
         let text = |name: &str| match keys.of_tokens(name) {
             Value::Text(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
@@ -407,13 +407,13 @@ impl TokenConfig {
     }
 }
 
-/// The password of a key store. A JKS or PKCS12 file needs one, and it may be empty.
+/// The password of a key store. JKS and PKCS12 files require one, but it may be empty.
 pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Option<Secret> {
     let is_set = matches!(value, Value::Secret(_));
     secret_of(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))
 }
 
-/// The secret in a value, if it is set.
+/// The secret in `value`, if it is set and not empty.
 pub(super) fn secret_of(value: Value) -> Option<Secret> {
     match value {
         Value::Secret(secret) => {
@@ -481,7 +481,7 @@ mod tests {
         assert_eq!(sasl.jaas["PLAIN"].expose(), "org.x.PlainLoginModule required;");
         assert_eq!(sasl.jaas["SCRAM-SHA-512"].expose(), "common");
         assert_eq!(sasl.max_reauth, [("PLAIN".to_owned(), Duration::from_secs(60))].into());
-        assert!(!format!("{config:?}").contains("LoginModule"), "JAAS lines have passwords");
+        assert!(!format!("{config:?}").contains("LoginModule"), "JAAS configs contain passwords");
     }
 
     #[test]

@@ -1,36 +1,36 @@
-//! Share groups (KIP-932): the broker's settings, and those that a group has of its own.
+//! Share groups (KIP-932): broker settings and per-group overrides.
 
 use std::time::Duration;
 
 use crate::reader::Reader;
 
-/// Share groups and their coordinator.
+/// Settings of share groups and the share coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareConfig {
-    /// Most members of a group.
+    /// The maximum number of members in a group.
     pub members_max: u32,
-    /// Most share sessions of this broker.
+    /// The maximum number of share sessions on this broker.
     pub sessions_max: u32,
-    /// After this time the state of a group's partitions is initialized again.
+    /// The interval after which initialization of a group's share-partitions is retried.
     pub initialize_retry_interval: Duration,
-    /// How long a write of share state waits for its commit.
+    /// How long a share state write may wait to be committed.
     pub write_timeout: Duration,
-    /// Updates of a share-partition between two snapshots.
+    /// The number of updates to a share-partition between snapshots.
     pub updates_per_snapshot: u32,
-    /// Age at which a snapshot is written again.
+    /// The age at which a cold share-partition's snapshot is rewritten.
     pub snapshot_age_max: Duration,
     /// How often superseded share state is deleted.
     pub prune_interval: Duration,
-    /// Bytes read at a time when share state is loaded.
+    /// The read buffer size for loading share state, in bytes.
     pub load_buffer_bytes: u64,
-    /// Number of the codec in which share state is written.
+    /// The compression codec id for share state records.
     pub compression_codec: u8,
-    /// What the name of a dead letter topic must begin with.
+    /// The required name prefix of dead letter topics.
     pub dead_letter_prefix: String,
     /// Whether a missing dead letter topic is created.
     pub creates_dead_letter_topics: bool,
-    /// Default, lower and upper bound of each of [`BOUNDED`].
+    /// The default, minimum and maximum of each key in [`BOUNDED`].
     bounded: [[u64; 3]; BOUNDED.len()],
 }
 
@@ -38,43 +38,43 @@ pub struct ShareConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareGroupConfig {
-    /// A member that is silent for so long is removed.
+    /// The time without a heartbeat after which a member is removed.
     pub session_timeout: Duration,
-    /// Interval of heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_interval: Duration,
-    /// Shortest time between two assignments.
+    /// The minimum time between target assignment computations.
     pub assignment_interval: Duration,
-    /// How long a member holds a record.
+    /// The duration of a record's acquisition lock.
     pub lock: Duration,
-    /// Most deliveries of a record.
+    /// The maximum number of delivery attempts per record.
     pub deliveries_max: u16,
-    /// Most records of a partition in flight.
+    /// The maximum number of in-flight records per share-partition.
     pub in_flight_max: u32,
     /// Whether members may renew locks.
     pub renews: bool,
     /// Whether only committed records are delivered.
     pub read_committed: bool,
-    /// Where the group begins in a partition.
+    /// Where the group starts consuming a partition.
     pub start: ShareStart,
-    /// Whether it names a dead letter topic.
+    /// Whether the group has a dead letter topic.
     pub has_dead_letters: bool,
 }
 
 /// A value of `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareStart {
-    /// At the log's start.
+    /// The log start offset.
     Earliest,
-    /// At the log's end.
+    /// The end of the log.
     Latest,
-    /// At the first record that is at most so old.
+    /// The first record that is no older than this duration.
     Ago(Duration),
 }
 
-/// The key of a group that names its dead letter topic.
+/// The group config key for the dead letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// Keys of a group, after `share.`, for which the broker has a default and bounds.
+/// Group config keys, without the `share.` prefix, for which the broker defines a default and bounds.
 const BOUNDED: [&str; 6] = [
     "session.timeout.ms",
     "heartbeat.interval.ms",
@@ -110,7 +110,7 @@ impl ShareConfig {
         }
     }
 
-    /// The settings of a group; `own` returns its value of a key.
+    /// The effective settings of a group. `own` looks up the group's override for a key.
     pub fn of_group<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> ShareGroupConfig {
         let has_dead_letters = own(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
         let own = |key: &str| own(&format!("share.{key}")).map(str::trim);
@@ -149,7 +149,7 @@ impl ShareStart {
     }
 }
 
-/// A non-negative ISO 8601 duration of days, hours, minutes and seconds, as Java's `Duration.parse` reads it.
+/// Parses a non-negative ISO 8601 duration of days, hours, minutes and seconds, like Java's `Duration.parse`.
 fn iso_duration(text: &str) -> Option<Duration> {
     let upper = text.to_ascii_uppercase();
     let rest = upper.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;

@@ -1,35 +1,35 @@
-//! Streams groups (KIP-1071): the broker's settings, which are the defaults and bounds of each group's.
+//! Streams groups (KIP-1071): broker settings, which provide the defaults and bounds for each group.
 
 use std::time::Duration;
 
 use super::Bounded;
 use crate::reader::Reader;
 
-/// Streams groups.
+/// Streams group settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsConfig {
-    /// A member that is silent for so long is removed.
+    /// The time without a heartbeat after which a member is removed.
     pub session_timeout: Bounded,
-    /// Interval of heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_interval: Bounded,
-    /// Shortest time between two assignments.
+    /// The minimum time between target assignment computations.
     pub assignment_interval: Bounded,
-    /// How long an empty group waits for more members.
+    /// How long the first rebalance of an empty group waits for more members to join.
     pub initial_delay: Duration,
-    /// Most members of a group.
+    /// The maximum number of members in a group.
     pub members_max: u32,
-    /// Standby tasks for each task with state.
+    /// The default number of standby replicas per stateful task.
     pub standbys: u32,
-    /// Most that a group may ask for.
+    /// The maximum number of standby replicas a group may configure.
     pub standbys_max: u32,
-    /// Most warm-up tasks of a group at a time.
+    /// The default limit on concurrent warm-up tasks in a group.
     pub warmups: u32,
-    /// Most that a group may ask for.
+    /// The highest warm-up task limit a group may configure.
     pub warmups_max: u32,
-    /// A warm-up task has caught up when it lacks at most so many records.
+    /// The maximum lag, in records, at which a warm-up task is considered caught up.
     pub recovery_lag: i64,
-    /// Interval at which members tell the offsets of their tasks.
+    /// The interval at which members report their task offsets.
     pub offsets_interval: Bounded,
 }
 

@@ -1,7 +1,7 @@
-//! The effective configs of a topic, as typed values.
+//! The typed, effective configs of a topic.
 //!
-//! A topic config that is not overridden comes from the broker's keys: the first of its synonyms
-//! that is set, converted to its unit, else its own default.
+//! A topic config without an override is inherited from the broker: the first synonym that is set, converted to the
+//! topic config's unit. If none is set, the topic config's default applies.
 
 use std::time::Duration;
 
@@ -18,71 +18,71 @@ use crate::{
 /// Configs of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
-    /// What happens to old segments.
+    /// The cleanup policy for old segments.
     pub cleanup: CleanupPolicy,
-    /// Codec in which batches are stored.
+    /// The compression codec for stored batches.
     pub compression: Compression,
     /// When a write is acknowledged.
     pub durability: Durability,
-    /// Largest segment.
+    /// The maximum segment size.
     pub segment_bytes: u64,
     /// Age after which a segment is rolled.
     pub segment_age: Duration,
-    /// Random time taken off that age.
+    /// The maximum random jitter subtracted from `segment_age`.
     pub segment_jitter: Duration,
-    /// Largest index file.
+    /// The maximum size of an index file.
     pub index_bytes: u64,
     /// Bytes of records between two index entries.
     pub index_interval_bytes: u64,
-    /// Whether zeros are written ahead of the records.
+    /// Whether segment files are zero-filled ahead of appends.
     pub preallocate: bool,
-    /// Records after which a partition is synced; `None` never.
+    /// The number of records after which a partition is fsynced; `None` disables this trigger.
     pub flush_messages: Option<u64>,
-    /// Age of unsynced records after which a partition is synced; `None` never.
+    /// The age of unflushed records at which a partition is fsynced; `None` disables this trigger.
     pub flush_age: Option<Duration>,
-    /// Age after which segments are deleted; `None` never.
+    /// The age after which segments are deleted; `None` is unlimited.
     pub retention_age: Option<Duration>,
-    /// Size above which segments are deleted; `None` never.
+    /// The partition size above which segments are deleted; `None` is unlimited.
     pub retention_bytes: Option<u64>,
     /// How long a deleted segment stays on disk.
     pub file_delete_delay: Duration,
-    /// Largest batch.
+    /// The maximum size of a record batch.
     pub message_bytes_max: u64,
     /// The source of a record's timestamp.
     pub timestamp_type: TimestampType,
-    /// How far in the past a timestamp may lie; `None` any.
+    /// How far in the past a timestamp may be; `None` is unlimited.
     pub timestamp_before_max: Option<Duration>,
-    /// How far in the future a timestamp may lie; `None` any.
+    /// How far in the future a timestamp may be; `None` is unlimited.
     pub timestamp_after_max: Option<Duration>,
-    /// In-sync replicas that acks=all needs.
+    /// The minimum ISR size for `acks=all` writes.
     pub min_insync_replicas: u32,
-    /// Whether a replica that is not in sync may lead.
+    /// Whether an out-of-sync replica may be elected leader.
     pub unclean_leader_election: bool,
-    /// How long tombstones are kept.
+    /// How long tombstones are retained.
     pub tombstone_retention: Duration,
     /// Age below which records are not compacted.
     pub compaction_lag_min: Duration,
-    /// Age after which a log must be compacted; `None` never.
+    /// The maximum time a record may remain uncompacted; `None` is unlimited.
     pub compaction_lag_max: Option<Duration>,
-    /// Share of uncompacted bytes worth compacting.
+    /// The minimum ratio of dirty bytes at which a log is eligible for compaction.
     pub cleanable_ratio_min: f64,
-    /// Replicas whose traffic is limited on the leader.
+    /// The replicas that are throttled on the leader side.
     pub leader_throttled: ThrottledReplicas,
-    /// Replicas whose traffic is limited on the follower.
+    /// The replicas that are throttled on the follower side.
     pub follower_throttled: ThrottledReplicas,
 }
 
 /// Throttled replicas of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// Every one.
+    /// All replicas.
     All,
-    /// Those of a partition on a broker.
+    /// The listed (partition, broker) replicas.
     Of(Vec<(PartitionIndex, NodeId)>),
 }
 
 impl ThrottledReplicas {
-    /// Whether the replica of this partition on this broker is among them.
+    /// Whether the replica of `partition` on `broker` is throttled.
     pub fn contains(&self, partition: PartitionIndex, broker: NodeId) -> bool {
         match self {
             Self::All => true,
@@ -91,23 +91,23 @@ impl ThrottledReplicas {
     }
 }
 
-/// What happens to old segments; both flags may be set, or neither.
+/// A topic's cleanup policy; both flags may be set, or neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// They are deleted by age and size.
+    /// Old segments are deleted by age and size.
     pub delete: bool,
-    /// Only the newest record of each key is kept.
+    /// Only the latest record for each key is retained.
     pub compact: bool,
 }
 
-/// Codec in which batches are stored.
+/// The compression codec for stored batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As the producer sent them.
+    /// Retains the codec set by the producer.
     Producer,
     /// Not compressed.
     Uncompressed,
-    /// gzip at this level, -1 being the library's own.
+    /// gzip at this level; -1 is the library default.
     Gzip(i32),
     /// snappy.
     Snappy,
@@ -120,26 +120,26 @@ pub enum Compression {
 /// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Once it is on disk.
+    /// After it is fsynced to disk.
     Fsync,
-    /// Once the operating system has it.
+    /// After it is written to the page cache.
     Os,
 }
 
 /// The source of a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The timestamp set by the producer.
     CreateTime,
-    /// The broker's.
+    /// The broker's time when it appends the record.
     LogAppendTime,
 }
 
 impl TopicConfig {
-    /// Configs in effect for a topic with these overrides on a broker with these texts.
+    /// Resolves a topic's effective configs from the broker's raw values and the topic's overrides.
     ///
-    /// Never fails, because a stored config must not stop a broker: an unreadable override is
-    /// left out and returned.
+    /// Never fails, because a stored config must not stop a broker: an invalid override is ignored and its error
+    /// returned.
     pub fn resolve(broker: &Texts, overrides: &Texts) -> (Self, Vec<ConfigError>) {
         let mut left_out = Vec::new();
         let mut value = |name: &str| {
@@ -211,7 +211,7 @@ impl TopicConfig {
     }
 }
 
-/// Text of every topic config in effect, internal ones only when they are set.
+/// The raw value of every effective topic config. Internal configs are included only if set.
 pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
     let mut texts = Texts::new();
     for key in table::TOPIC {
@@ -223,7 +223,7 @@ pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
     texts
 }
 
-/// Text that a topic or group config takes from the broker's keys, in its own unit.
+/// The raw value that a topic or group config inherits from the broker, converted to that config's unit.
 pub(crate) fn inherited(key: &Key, broker: &Texts) -> Option<String> {
     let set = |synonym: &crate::key::Synonym| Some((broker.get(synonym.name)?, synonym.convert));
     let (text, convert) = key.synonyms.iter().find_map(set)?;
@@ -250,7 +250,7 @@ struct Fields<'a> {
 }
 
 impl Fields<'_> {
-    /// A number; `None` when it is negative or null.
+    /// Reads a number; `None` if it is negative or null.
     fn optional(&mut self, name: &str) -> Option<u64> {
         match (self.value)(name) {
             Value::Number(number) => u64::try_from(number).ok(),
@@ -266,7 +266,7 @@ impl Fields<'_> {
         Duration::from_millis(self.amount(name))
     }
 
-    /// A number; `None` when it is Kafka's "never", the largest number there is.
+    /// Reads a number; `None` if it is `i64::MAX`, which Kafka uses for "never".
     fn unless_never(&mut self, name: &str) -> Option<u64> {
         self.optional(name).filter(|number| *number < i64::MAX.unsigned_abs())
     }

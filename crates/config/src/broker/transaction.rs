@@ -7,23 +7,24 @@ use crate::reader::Reader;
 /// Configuration of transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
-    /// Longest timeout that a producer may ask for.
+    /// The maximum transaction timeout a producer may request.
     pub timeout_max: Duration,
-    /// Idle time after which a transactional id is forgotten.
+    /// The idle time after which a transactional id expires.
     pub id_expiration: Duration,
-    /// Interval of the search for transactions that have exceeded their timeout.
+    /// How often to check for timed-out transactions.
     pub timeout_check_interval: Duration,
-    /// How often expired transactional ids are looked for.
+    /// How often to check for expired transactional ids.
     pub expiration_check_interval: Duration,
-    /// Whether producers may use transactions without a timeout, which only they end (KIP-939).
+    /// Whether producers may use two-phase commit (KIP-939), whose transactions never time out.
     pub two_phase_commit: bool,
-    /// Whether the coordinator is asked before an older client begins a transaction in a partition.
+    /// Whether a partition leader verifies with the coordinator before an older client begins a transaction on the
+    /// partition.
     pub verification: bool,
-    /// Pause before partitions are added again, if the producer's previous transaction is still being ended.
+    /// The backoff before retrying to add partitions while the producer's previous transaction is still completing.
     pub add_retry_backoff: Duration,
-    /// For how long adding them is tried again.
+    /// The maximum total time spent retrying to add partitions.
     pub add_retry_limit: Duration,
-    /// Bytes read at a time when state is loaded.
+    /// The read buffer size for loading transaction state, in bytes.
     pub load_buffer_bytes: u64,
 }
 

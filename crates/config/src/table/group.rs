@@ -1,193 +1,198 @@
-//! Consumer groups, their offsets, and the internal topic that keeps them.
+//! Group coordinator configs: groups, committed offsets and their internal topics.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Key, boolean, int, list, long, short, string};
 
-/// Consumer groups, their offsets, and the internal topic that keeps them.
-#[rustfmt::skip] // one key reads as one entry
+/// Group coordinator configs: groups, committed offsets and their internal topics.
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("group.coordinator.rebalance.protocols").or("classic,consumer,streams").list(&["consumer", "classic", "share", "streams"], false)
-        .meaningless("the group protocols that exist are offered, and features turn them on")
-        .doc("Group protocols that are switched on."),
+        .meaningless("all implemented group protocols are available, and feature flags enable them")
+        .doc("The rebalance protocols that are enabled."),
     int("group.coordinator.threads").or("4").at_least(1).high()
         .meaningless("each partition of the offsets topic has its own driver task")
-        .doc("Threads of the group coordinator."),
+        .doc("The number of group coordinator threads."),
     int("group.coordinator.background.threads").or("2").at_least(1).high()
         .meaningless("background work runs on the async runtime")
-        .doc("Threads for the coordinator's background work."),
+        .doc("The number of threads for the group coordinator's background work."),
     int("group.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .meaningless("records of all requests that wait are appended together, without a timer")
-        .doc("How long the coordinator may hold back records to write them together; -1 adapts."),
+        .meaningless("the records of all pending requests are appended together, without a linger timer")
+        .doc("The time the group coordinator waits to batch records before writing them; -1 uses an adaptive \
+             linger time."),
     int("group.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
         .meaningless("write buffers are not cached")
-        .doc("Largest write buffer that the coordinator keeps for reuse."),
+        .doc("The maximum size of a write buffer that the group coordinator caches for reuse."),
     int("group.initial.rebalance.delay.ms").or("3000")
-        .doc("How long an empty classic group waits for more members before its first rebalance."),
+        .doc("The time an empty classic group waits for more members to join before its first rebalance."),
     int("group.min.session.timeout.ms").or("6000")
-        .doc("Shortest session timeout a classic member may ask for."),
+        .doc("The minimum session timeout that a member of a classic group may request."),
     int("group.max.session.timeout.ms").or("1800000")
-        .doc("Longest session timeout a classic member may ask for."),
+        .doc("The maximum session timeout that a member of a classic group may request."),
     int("group.max.size").or("2147483647").at_least(1)
-        .doc("Most members of a classic group."),
+        .doc("The maximum number of members in a classic group."),
     int("offset.metadata.max.bytes").or("4096").high()
-        .doc("Longest metadata string of a committed offset."),
+        .doc("The maximum size of the metadata string in an offset commit."),
     int("offsets.commit.timeout.ms").or("5000").at_least(1).high()
-        .doc("How long a commit may wait for the in-sync replicas."),
+        .doc("The maximum time an offset commit waits for the in-sync replicas to acknowledge it."),
     int("offsets.load.buffer.size").or("5242880").at_least(1).high()
-        .doc("Bytes read at a time when group state is loaded."),
+        .doc("The read buffer size, in bytes, for loading group state from the offsets topic."),
     int("offsets.retention.minutes").or("10080").at_least(1).high()
-        .doc("How long offsets outlive the last member of a group, or the last commit of a group without members."),
+        .doc("How long committed offsets are retained after a group becomes empty, or after the last commit of a \
+             group without members."),
     long("offsets.retention.check.interval.ms").or("600000").at_least(1).high()
-        .doc("How often expired offsets are looked for."),
+        .doc("The interval between checks for expired offsets."),
     int("offsets.topic.num.partitions").or("50").at_least(1).high()
-        .doc("Partitions of the offsets topic; not to be changed once it exists."),
+        .doc("The number of partitions of the offsets topic. Do not change it after the topic has been created."),
     short("offsets.topic.replication.factor").or("3").at_least(1).high()
-        .doc("Replicas of the offsets topic."),
+        .doc("The replication factor of the offsets topic."),
     int("offsets.topic.segment.bytes").or("104857600").at_least(1).high()
-        .doc("Segment size of the offsets topic."),
+        .doc("The segment size of the offsets topic."),
     int("offsets.topic.compression.codec").or("0").high()
-        .doc("Number of the codec in which group records are written (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd)."),
+        .doc("The compression codec of the offsets topic: 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)."),
     int("group.consumer.session.timeout.ms").or("45000").at_least(1)
-        .doc("Session timeout of consumer groups."),
+        .doc("The default session timeout of a consumer group: a member that sends no heartbeat for this long is \
+             removed."),
     int("group.consumer.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("Lower bound for the session timeout of consumer groups."),
+        .doc("The minimum session timeout that a consumer group may configure."),
     int("group.consumer.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("Upper bound for the session timeout of consumer groups."),
+        .doc("The maximum session timeout that a consumer group may configure."),
     int("group.consumer.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Heartbeat interval given to members of consumer groups."),
+        .doc("The default heartbeat interval for members of a consumer group."),
     int("group.consumer.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Lower bound for the heartbeat interval of consumer groups."),
+        .doc("The minimum heartbeat interval that a consumer group may configure."),
     int("group.consumer.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("Upper bound for the heartbeat interval of consumer groups."),
+        .doc("The maximum heartbeat interval that a consumer group may configure."),
     int("group.consumer.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
-        .doc("Shortest time between two assignments of a consumer group."),
+        .doc("The default minimum time between target assignment computations for a consumer group."),
     int("group.consumer.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("Lower bound for the assignment interval of consumer groups."),
+        .doc("The minimum assignment interval that a consumer group may configure."),
     int("group.consumer.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("Upper bound for the assignment interval of consumer groups."),
+        .doc("The maximum assignment interval that a consumer group may configure."),
     int("group.consumer.max.size").or("2147483647").at_least(1)
-        .doc("Most members of a consumer group."),
+        .doc("The maximum number of members in a consumer group."),
     list("group.consumer.assignors").or("uniform,range").list(&[], false)
-        .doc("Server-side assignors, the first being the default."),
+        .doc("The server-side assignors for consumer groups. The first one is the default."),
     string("group.consumer.migration.policy").or("bidirectional").one_of_any_case(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])
-        .doc("Which way a group may change between the classic and the consumer protocol while it runs."),
+        .doc("The directions in which a group may migrate online between the classic and the consumer protocol."),
     int("group.consumer.regex.refresh.interval.ms").or("600000").at_least(10_000).internal()
-        .doc("How often subscriptions by pattern are resolved again."),
+        .doc("The interval at which regular expression subscriptions are re-resolved."),
     int("group.share.session.timeout.ms").or("45000").at_least(1)
-        .doc("Session timeout of share groups."),
+        .doc("The default session timeout of a share group: a member that sends no heartbeat for this long is removed."),
     int("group.share.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("Lower bound for the session timeout of share groups."),
+        .doc("The minimum session timeout that a share group may configure."),
     int("group.share.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("Upper bound for the session timeout of share groups."),
+        .doc("The maximum session timeout that a share group may configure."),
     int("group.share.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Heartbeat interval given to members of share groups."),
+        .doc("The default heartbeat interval for members of a share group."),
     int("group.share.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Lower bound for the heartbeat interval of share groups."),
+        .doc("The minimum heartbeat interval that a share group may configure."),
     int("group.share.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("Upper bound for the heartbeat interval of share groups."),
+        .doc("The maximum heartbeat interval that a share group may configure."),
     int("group.share.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
-        .doc("Shortest time between two assignments of a share group."),
+        .doc("The default minimum time between target assignment computations for a share group."),
     int("group.share.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("Lower bound for the assignment interval of share groups."),
+        .doc("The minimum assignment interval that a share group may configure."),
     int("group.share.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("Upper bound for the assignment interval of share groups."),
+        .doc("The maximum assignment interval that a share group may configure."),
     int("group.share.max.size").or("200").between(1, 1000)
-        .doc("Most members of a share group."),
+        .doc("The maximum number of members in a share group."),
     int("group.share.max.share.sessions").or("2000").at_least(1)
-        .doc("Share sessions kept at the same time."),
+        .doc("The maximum number of share sessions on a broker."),
     list("group.share.assignors").or("simple").list(&[], false).meaningless("simple is the only assignor")
-        .doc("Assignor of share groups."),
+        .doc("The assignor for share groups."),
     int("group.share.delivery.count.limit").or("5").between(2, 10)
-        .doc("How often a record is delivered before it is given up."),
+        .doc("The maximum number of delivery attempts for a record before it is archived."),
     int("group.share.min.delivery.count.limit").or("2").between(2, 5)
-        .doc("Lower bound for the delivery count limit of a group."),
+        .doc("The lowest delivery count limit that a share group may configure."),
     int("group.share.max.delivery.count.limit").or("10").between(5, 25)
-        .doc("Upper bound for the delivery count limit of a group."),
+        .doc("The highest delivery count limit that a share group may configure."),
     int("group.share.record.lock.duration.ms").or("30000").between(1000, 3_600_000)
-        .doc("How long a delivered record stays locked for its consumer."),
+        .doc("The duration of the acquisition lock on a record delivered to a share consumer."),
     int("group.share.min.record.lock.duration.ms").or("15000").between(1000, 30_000)
-        .doc("Lower bound for the lock duration of a group."),
+        .doc("The shortest record lock duration that a share group may configure."),
     int("group.share.max.record.lock.duration.ms").or("60000").between(30_000, 3_600_000)
-        .doc("Upper bound for the lock duration of a group."),
+        .doc("The longest record lock duration that a share group may configure."),
     int("group.share.partition.max.record.locks").or("2000").between(100, 10_000)
-        .doc("Most locked records of one share partition."),
+        .doc("The maximum number of record locks per share-partition."),
     int("group.share.min.partition.max.record.locks").or("100").between(100, 2000)
-        .doc("Lower bound for the locked records of a group's share partition."),
+        .doc("The lowest limit on record locks per share-partition that a share group may configure."),
     int("group.share.max.partition.max.record.locks").or("4000").between(2000, 10_000)
-        .doc("Upper bound for the locked records of a group's share partition."),
+        .doc("The highest limit on record locks per share-partition that a share group may configure."),
     int("group.share.initialize.retry.interval.ms").or("30000").at_least(1).low().internal()
-        .doc("Pause before share state is initialized again after a failure."),
+        .doc("The time to wait before retrying a failed initialization of share group state."),
     string("group.share.persister.class.name").or("org.apache.kafka.server.share.persister.DefaultStatePersister").internal()
-        .meaningless("share state is always kept in its topic")
-        .doc("Java class that stores share state."),
-    int("share.coordinator.threads").or("1").at_least(1).meaningless("requests are handled on the threads of their connections")
-        .doc("Threads of the share coordinator."),
+        .meaningless("share state is always stored in the share state topic")
+        .doc("The Java class that persists share group state."),
+    int("share.coordinator.threads").or("1").at_least(1).meaningless("each request is handled on its connection's thread")
+        .doc("The number of share coordinator threads."),
     int("share.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .meaningless("records that wait together are written together")
-        .doc("How long the share coordinator may hold back records to write them together; -1 adapts."),
+        .meaningless("pending records are written together, without a linger timer")
+        .doc("The time the share coordinator waits to batch records before writing them; -1 uses an adaptive \
+             linger time."),
     int("share.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
-        .meaningless("no write buffer is kept")
-        .doc("Largest write buffer that the share coordinator keeps for reuse."),
+        .meaningless("write buffers are not cached")
+        .doc("The maximum size of a write buffer that the share coordinator caches for reuse."),
     int("share.coordinator.load.buffer.size").or("5242880").at_least(1).high()
-        .doc("Bytes read at a time when share state is loaded."),
+        .doc("The read buffer size, in bytes, for loading state from the share state topic."),
     int("share.coordinator.write.timeout.ms").or("5000").at_least(1).high()
-        .doc("How long a write of share state may wait for the in-sync replicas."),
+        .doc("The maximum time a share state write waits for the in-sync replicas to acknowledge it."),
     int("share.coordinator.snapshot.update.records.per.snapshot").or("500").between(0, 500)
-        .doc("Update records between two snapshots of a share partition."),
+        .doc("The number of update records written between snapshots of a share-partition."),
     int("share.coordinator.cold.partition.snapshot.interval.ms").or("300000").at_least(1).low().internal()
-        .doc("How often share partitions without traffic are written again as snapshots."),
+        .doc("The interval at which new snapshots are written for idle share-partitions."),
     int("share.coordinator.state.topic.num.partitions").or("50").at_least(1).high()
-        .doc("Partitions of the share state topic."),
+        .doc("The number of partitions of the share state topic."),
     short("share.coordinator.state.topic.replication.factor").or("3").at_least(1).high()
-        .doc("Replicas of the share state topic."),
+        .doc("The replication factor of the share state topic."),
     short("share.coordinator.state.topic.min.isr").or("2").at_least(1).high()
-        .doc("In-sync replicas that a write to the share state topic needs."),
+        .doc("The minimum number of in-sync replicas required for a write to the share state topic."),
     int("share.coordinator.state.topic.segment.bytes").or("104857600").at_least(1).high()
-        .doc("Segment size of the share state topic."),
+        .doc("The segment size of the share state topic."),
     int("share.coordinator.state.topic.compression.codec").or("0").high()
-        .doc("Number of the codec in which share state is written."),
+        .doc("The compression codec of the share state topic: 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)."),
     int("share.coordinator.state.topic.prune.interval.ms").or("300000").at_least(1).low().internal()
-        .doc("How often superseded share state is deleted."),
+        .doc("The interval at which obsolete records are deleted from the share state topic."),
     boolean("errors.deadletterqueue.auto.create.topics.enable").or("false").cluster_wide()
-        .doc("Create the dead letter topic of a share group if it is missing."),
+        .doc("Whether a share group's dead letter topic is created automatically if it does not exist."),
     string("errors.deadletterqueue.topic.name.prefix").or("dlq.").cluster_wide()
-        .doc("What the name of every dead letter topic must begin with."),
+        .doc("The prefix that every dead letter topic name must start with."),
     int("group.streams.session.timeout.ms").or("45000").at_least(1)
-        .doc("Session timeout of streams groups."),
+        .doc("The default session timeout of a streams group: a member that sends no heartbeat for this long is removed."),
     int("group.streams.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("Lower bound for the session timeout of streams groups."),
+        .doc("The minimum session timeout that a streams group may configure."),
     int("group.streams.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("Upper bound for the session timeout of streams groups."),
+        .doc("The maximum session timeout that a streams group may configure."),
     int("group.streams.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Heartbeat interval given to members of streams groups."),
+        .doc("The default heartbeat interval for members of a streams group."),
     int("group.streams.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("Lower bound for the heartbeat interval of streams groups."),
+        .doc("The minimum heartbeat interval that a streams group may configure."),
     int("group.streams.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("Upper bound for the heartbeat interval of streams groups."),
+        .doc("The maximum heartbeat interval that a streams group may configure."),
     int("group.streams.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
-        .doc("Shortest time between two assignments of a streams group."),
+        .doc("The default minimum time between target assignment computations for a streams group."),
     int("group.streams.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("Lower bound for the assignment interval of streams groups."),
+        .doc("The minimum assignment interval that a streams group may configure."),
     int("group.streams.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("Upper bound for the assignment interval of streams groups."),
+        .doc("The maximum assignment interval that a streams group may configure."),
     int("group.streams.max.size").or("2147483647").at_least(1)
-        .doc("Most members of a streams group."),
+        .doc("The maximum number of members in a streams group."),
     int("group.streams.num.standby.replicas").or("0").at_least(0)
-        .doc("Standby copies of each task's state."),
+        .doc("The default number of standby replicas for each stateful task."),
     int("group.streams.max.standby.replicas").or("2").at_least(0)
-        .doc("Upper bound for the standby copies of a group."),
+        .doc("The maximum number of standby replicas that a streams group may configure."),
     int("group.streams.num.warmup.replicas").or("2").at_least(0)
-        .doc("Most tasks of a group whose state is copied at a time before they move; with 0 they move at once."),
+        .doc("The default limit on a group's concurrent warm-up tasks, which restore state before a task moves; \
+             0 moves tasks at once."),
     int("group.streams.max.warmup.replicas").or("20").at_least(0)
-        .doc("Upper bound for the warm-up tasks of a group."),
+        .doc("The highest limit on warm-up tasks that a streams group may configure."),
     long("group.streams.acceptable.recovery.lag").or("10000").at_least(0)
-        .doc("A warm-up task takes over when it lacks at most so many records."),
+        .doc("The maximum lag, in records, at which a warm-up task is considered caught up and can become active."),
     int("group.streams.task.offset.interval.ms").or("60000").at_least(1)
-        .doc("Interval at which members tell how far their copies of state are."),
+        .doc("The default interval at which members of a streams group report their task offsets."),
     int("group.streams.min.task.offset.interval.ms").or("15000").at_least(1)
-        .doc("Lower bound for that interval of a group."),
+        .doc("The minimum task offset reporting interval that a streams group may configure."),
     int("group.streams.initial.rebalance.delay.ms").or("3000").at_least(0)
-        .doc("How long an empty streams group waits for more members before its first assignment."),
+        .doc("The time an empty streams group waits for more members to join before its first assignment."),
 ];

@@ -1,131 +1,140 @@
-//! Data directories, topics and the defaults of their configs.
+//! Log directories, topic management and the defaults for topic configs.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Check, Key, boolean, class, double, int, list, long, string};
 
-/// Data directories, topics and the defaults of their configs.
-#[rustfmt::skip] // one key reads as one entry
+/// Log directories, topic management and the defaults for topic configs.
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("log.dir").or("/tmp/kafka-logs").list(&[], false).high()
-        .doc("Data directories, used when log.dirs is unset."),
+        .doc("The directories in which log data is stored, used if log.dirs is not set."),
     list("log.dirs").null().list(&[], false).high()
-        .doc("Data directories, separated by commas."),
+        .doc("A comma-separated list of the directories in which log data is stored."),
     list("cordoned.log.dirs").or("").list(&[], true).per_broker()
-        .doc("Data directories that get no new partitions; * means all."),
+        .doc("The log directories in which no new partitions are placed; * cordons all of them."),
     long("log.dir.failure.timeout.ms").or("30000").at_least(1).low()
-        .doc("How long a broker tries to report a failed data directory before it stops."),
+        .doc("The time a broker keeps trying to report a failed log directory to the controller before it shuts down."),
     int("num.recovery.threads.per.data.dir").or("2").at_least(1).high().cluster_wide()
-        .doc("Threads for each data directory that recover partitions at start, and segments of one."),
+        .doc("The number of threads per log directory that recover partitions, and the segments within a \
+             partition, at startup."),
     int("num.replica.alter.log.dirs.threads").null().high()
-        .meaningless("one thread moves all replicas in turn; replica.alter.log.dirs.io.max.bytes.per.second bounds it")
-        .doc("Threads that move replicas between data directories; one for each directory when unset."),
+        .meaningless("a single thread moves replicas one at a time, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
+        .doc("The number of threads that move replicas between log directories. If not set, one per directory."),
     boolean("auto.create.topics.enable").or("true").high()
-        .doc("Create a topic when a client asks for one that does not exist."),
+        .doc("Whether a topic is created automatically when a client requests one that does not exist."),
     boolean("delete.topic.enable").or("true").high()
-        .doc("Allow topics to be deleted."),
+        .doc("Whether topics can be deleted."),
     int("num.partitions").or("1").at_least(1)
-        .doc("Partitions of a new topic when the request does not say."),
+        .doc("The default number of partitions for a new topic."),
     int("default.replication.factor").or("1")
-        .doc("Replicas of a new topic's partitions when the request does not say."),
+        .doc("The default replication factor for a new topic."),
     class("create.topic.policy.class.name").null().low().refused("policy plug-ins")
-        .doc("Java class that may refuse new topics."),
+        .doc("The Java class that validates topic creation requests."),
     class("alter.config.policy.class.name").null().low().refused("policy plug-ins")
-        .doc("Java class that may refuse changed configs."),
+        .doc("The Java class that validates config changes."),
     int("message.max.bytes").or("1048588").at_least(0).high().cluster_wide()
-        .doc("Largest record batch, after compression, that is accepted."),
+        .doc("The maximum size of a record batch, after compression, that the broker accepts."),
     string("compression.type").or("producer").one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]).high().cluster_wide()
-        .doc("Codec in which batches are stored; producer keeps what the producer chose."),
+        .doc("The compression codec for stored batches; producer retains the codec that the producer used."),
     int("compression.gzip.level").or("-1").check(Check::GzipLevel).cluster_wide()
-        .doc("Level for gzip when batches are compressed here; -1 is the library's own."),
+        .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
     int("compression.lz4.level").or("9").between(1, 17).cluster_wide()
-        .meaningless("lz4 is always written at its fast level")
-        .doc("Level for lz4 when batches are compressed here."),
+        .meaningless("lz4 always uses its fast compression level")
+        .doc("The lz4 level used when the broker compresses batches."),
     int("compression.zstd.level").or("3").between(-131_072, 22).cluster_wide()
-        .doc("Level for zstd when batches are compressed here."),
+        .doc("The zstd level used when the broker compresses batches."),
     int("log.segment.bytes").or("1073741824").at_least(1_048_576).high().cluster_wide()
-        .doc("Largest size of one segment file."),
+        .doc("The maximum size of a log segment file."),
     long("log.roll.ms").null().high().cluster_wide()
-        .doc("Age after which a new segment is begun; log.roll.hours when unset."),
+        .doc("The maximum age of the active segment before a new one is rolled. If not set, log.roll.hours is used."),
     int("log.roll.hours").or("168").at_least(1).high()
-        .doc("Age in hours after which a new segment is begun."),
+        .doc("The maximum age of the active segment, in hours, before a new one is rolled."),
     long("log.roll.jitter.ms").null().high().cluster_wide()
-        .doc("Random time taken off the roll age so that partitions do not roll together; log.roll.jitter.hours when unset."),
+        .doc("The maximum random jitter subtracted from the roll time to stagger segment rolls. If not set, \
+             log.roll.jitter.hours is used."),
     int("log.roll.jitter.hours").or("0").at_least(0).high()
-        .doc("Random time in hours taken off the roll age."),
+        .doc("The maximum random jitter, in hours, subtracted from the segment roll time."),
     long("log.retention.ms").null().high().cluster_wide()
-        .doc("Age after which segments are deleted; -1 keeps them for ever; log.retention.minutes when unset."),
+        .doc("How long a log segment is retained before it is deleted; -1 means no time limit. If not set, \
+             log.retention.minutes is used."),
     int("log.retention.minutes").null().high()
-        .doc("Age in minutes after which segments are deleted; log.retention.hours when unset."),
+        .doc("How long a log segment is retained, in minutes, before it is deleted. If not set, \
+             log.retention.hours is used."),
     int("log.retention.hours").or("168").high()
-        .doc("Age in hours after which segments are deleted."),
+        .doc("How long a log segment is retained, in hours, before it is deleted."),
     long("log.retention.bytes").or("-1").high().cluster_wide()
-        .doc("Size of a partition above which its oldest segments are deleted; -1 sets no limit."),
+        .doc("The maximum size of a partition before its oldest segments are deleted; -1 means no size limit."),
     long("log.retention.check.interval.ms").or("300000").at_least(1)
-        .doc("How often segments are checked for deletion."),
+        .doc("The interval between checks for segments that are eligible for deletion."),
     list("log.cleanup.policy").or("delete").list(&["compact", "delete"], true).cluster_wide()
-        .doc("What happens to old segments: delete, compact, both, or nothing when empty."),
+        .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables cleanup."),
     int("log.index.size.max.bytes").or("10485760").at_least(4).cluster_wide()
-        .doc("Largest size of an index file."),
+        .doc("The maximum size of a segment's index file."),
     int("log.index.interval.bytes").or("4096").at_least(0).cluster_wide()
-        .doc("Bytes of records between two index entries."),
+        .doc("The number of bytes of records appended between index entries."),
     long("log.flush.interval.messages").or("9223372036854775807").at_least(1).high().cluster_wide()
-        .doc("Records after which a partition is synced to disk."),
+        .doc("The number of records appended to a partition before it is fsynced."),
     long("log.flush.interval.ms").null().high().cluster_wide()
-        .doc("Time after which unsynced records are synced to disk; log.flush.scheduler.interval.ms when unset."),
+        .doc("The maximum time a record stays unflushed before it is fsynced. If not set, \
+             log.flush.scheduler.interval.ms is used."),
     long("log.flush.scheduler.interval.ms").or("9223372036854775807").high()
-        .doc("Default of log.flush.interval.ms; whether a sync is due is checked every second."),
+        .doc("The default for log.flush.interval.ms. Regardless of this value, the broker checks for due flushes \
+             every second."),
     int("log.flush.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
-        .doc("How often the recovery point of each directory is written."),
+        .doc("The interval at which each log directory's recovery points are checkpointed."),
     int("log.flush.start.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
-        .meaningless("start offsets are written with the recovery points, see log.flush.offset.checkpoint.interval.ms")
-        .doc("How often the log start offsets of each directory are written."),
+        .meaningless("log start offsets are checkpointed with the recovery points; see log.flush.offset.checkpoint.interval.ms")
+        .doc("The interval at which each log directory's log start offsets are checkpointed."),
     long("log.segment.delete.delay.ms").or("60000").at_least(0).high().cluster_wide()
-        .doc("How long a deleted segment stays on disk under its .deleted name."),
+        .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
     boolean("log.preallocate").or("false").cluster_wide()
-        .doc("Write zeros ahead of the records, a MiB at a time, so that a sync has less to do; it doubles the bytes written."),
+        .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
+             doubles the bytes written."),
     long("log.initial.task.delay.ms").or("30000").at_least(0).low().internal()
-        .doc("Pause after the start before retention, flush and checkpoints begin."),
+        .doc("The delay after startup before the retention, flush and checkpoint tasks first run."),
     string("log.message.timestamp.type").or("CreateTime").one_of(&["CreateTime", "LogAppendTime"]).cluster_wide()
-        .doc("Whether a record carries the producer's time or the time of the append."),
+        .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     long("log.message.timestamp.before.max.ms").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("How far a record's timestamp may lie in the past of the broker's clock."),
+        .doc("The maximum amount by which a record's timestamp may be earlier than the broker's clock."),
     long("log.message.timestamp.after.max.ms").or("3600000").at_least(0).cluster_wide()
-        .doc("How far a record's timestamp may lie in the future of the broker's clock."),
+        .doc("The maximum amount by which a record's timestamp may be later than the broker's clock."),
     int("min.insync.replicas").or("1").at_least(1).high().cluster_wide()
-        .doc("In-sync replicas that a write with acks=all needs."),
+        .doc("The minimum number of in-sync replicas required for a write with acks=all to succeed."),
     boolean("unclean.leader.election.enable").or("false").high().cluster_wide()
-        .doc("Allow a replica that is not in sync to lead when no in-sync replica is live; records may be lost."),
+        .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \
+             can lose records."),
     boolean("log.cleaner.enable").or("true")
-        .doc("Compact topics with cleanup.policy=compact; if false, they only grow."),
+        .doc("Whether the log cleaner runs. If false, topics with cleanup.policy=compact grow without bound."),
     int("log.cleaner.threads").or("1").at_least(0).cluster_wide()
-        .doc("Maximum number of threads that compact logs; threads only run while there is something to compact."),
+        .doc("The maximum number of log cleaner threads. Threads run only while there are logs to compact."),
     long("log.cleaner.dedupe.buffer.size").or("134217728").cluster_wide()
-        .doc("Memory of all cleaner threads for remembering keys."),
+        .doc("The total memory for key deduplication across all log cleaner threads."),
     int("log.cleaner.io.buffer.size").or("524288").at_least(0).cluster_wide()
-        .doc("Memory of all cleaner threads for reading and writing."),
+        .doc("The total memory for I/O buffers across all log cleaner threads."),
     double("log.cleaner.io.buffer.load.factor").or("0.9").cluster_wide()
-        .doc("How full the cleaner's key table may get."),
+        .doc("The maximum load factor of the log cleaner's deduplication buffer."),
     double("log.cleaner.io.max.bytes.per.second").or("1.7976931348623157E308").cluster_wide()
-        .doc("Most bytes the cleaner reads and writes in a second."),
+        .doc("The maximum number of bytes per second that the log cleaner reads and writes."),
     long("log.cleaner.backoff.ms").or("15000").at_least(0).cluster_wide()
-        .doc("Pause of a cleaner thread that found nothing to do."),
+        .doc("The time a log cleaner thread sleeps when there are no logs to compact."),
     long("log.cleaner.delete.retention.ms").or("86400000").at_least(0).cluster_wide()
-        .doc("How long tombstones are kept in compacted topics."),
+        .doc("How long tombstones are retained in compacted topics."),
     double("log.cleaner.min.cleanable.ratio").or("0.5").between_f(0.0, 1.0).cluster_wide()
-        .doc("Share of uncompacted bytes from which a log is compacted."),
+        .doc("The minimum ratio of uncompacted bytes to total bytes at which a log becomes eligible for compaction."),
     long("log.cleaner.min.compaction.lag.ms").or("0").at_least(0).cluster_wide()
-        .doc("Minimum age of a record before it may be removed by compaction."),
+        .doc("The minimum age a record must reach before compaction may remove it."),
     long("log.cleaner.max.compaction.lag.ms").or("9223372036854775807").at_least(1).cluster_wide()
-        .doc("Age after which a log must be compacted."),
+        .doc("The maximum time a record may remain uncompacted before its log must be compacted."),
     long("log.local.retention.ms").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
-        .doc("Age after which a local copy of a tiered segment is deleted; -2 takes the topic's retention."),
+        .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
     long("log.local.retention.bytes").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
-        .doc("Local size of a tiered partition above which local copies are deleted; -2 takes the topic's retention."),
+        .doc("The maximum local size of a tiered partition before local segments are deleted; -2 uses the \
+             topic's retention size."),
     int("producer.id.expiration.ms").or("86400000").at_least(1).low().cluster_wide()
-        .doc("Idle time after which a producer's sequence state is forgotten."),
+        .doc("The idle time after which a producer id and its sequence state expire."),
     int("producer.id.expiration.check.interval.ms").or("600000").at_least(1).low().internal()
-        .meaningless("idle producers are looked for with old segments, see log.retention.check.interval.ms")
-        .doc("How often idle producer state is looked for."),
+        .meaningless("producer ids are expired during the retention check; see log.retention.check.interval.ms")
+        .doc("The interval between checks for expired producer ids."),
 ];

@@ -1,9 +1,8 @@
-//! The table of every configuration key.
+//! The table of all config keys.
 //!
-//! Everything else is made from it: the parser's types and bounds, the documentation, suggestions
-//! for misspelt keys, DescribeConfigs, the validation of topic configs and of dynamic changes.
-//! It knows the 340 public and 20 internal broker keys of Apache Kafka 4.3, 4.4's for dead letters and warm-up tasks, and
-//! this server's own.
+//! Everything else derives from it: the parser's types and bounds, the documentation, suggestions for misspelled keys,
+//! DescribeConfigs, and the validation of topic configs and dynamic updates. It contains the 340 public and 20 internal
+//! broker keys of Apache Kafka 4.3, the 4.4 keys for dead letter topics and warm-up tasks, and Ottla's own keys.
 
 mod group;
 mod log;
@@ -20,18 +19,18 @@ mod txn;
 
 use crate::key::Key;
 
-/// A part of the table, for documentation.
+/// A section of the table, used to group the documentation.
 #[derive(Clone, Copy, Debug)]
 pub struct Area {
-    /// Heading.
+    /// The section heading.
     pub title: &'static str,
-    /// Keys in reading order.
+    /// The keys, in documentation order.
     pub keys: &'static [Key],
 }
 
 /// Broker and controller keys by area.
 pub const BROKER: &[Area] = &[
-    Area { title: "Ottla's own keys", keys: own::KEYS },
+    Area { title: "Ottla-specific configs", keys: own::KEYS },
     Area { title: "Node, quorum and metadata log", keys: node::KEYS },
     Area { title: "Listeners and connections", keys: network::KEYS },
     Area { title: "Directories, topics and logs", keys: log::KEYS },
@@ -43,45 +42,45 @@ pub const BROKER: &[Area] = &[
     Area { title: "Security", keys: security::KEYS },
 ];
 
-/// Broker keys that exist in dynamic configs only.
+/// Broker keys that can only be set dynamically.
 pub const BROKER_DYNAMIC_ONLY: &[Key] = own::DYNAMIC_ONLY;
 
-/// Topic configs, in the order of their names.
+/// Topic configs, sorted by name.
 pub const TOPIC: &[Key] = topic::KEYS;
 
-/// Group configs, in the order of their names.
+/// Group configs, sorted by name.
 pub const GROUP: &[Key] = resource::KEYS;
 
-/// Configs of a client metrics subscription, in the order of their names.
+/// Client metrics subscription configs, sorted by name.
 pub const CLIENT_METRICS: &[Key] = resource::CLIENT_METRICS;
 
-/// All broker keys that may stand in a file.
+/// All broker keys that can be set in a configuration file.
 pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
     BROKER.iter().flat_map(|area| area.keys)
 }
 
-/// Broker key of this name, dynamic-only keys included.
+/// Looks up a broker key by name, including dynamic-only keys.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
     broker_keys().chain(BROKER_DYNAMIC_ONLY).find(|key| key.name == name)
 }
 
-/// Topic config of this name.
+/// Looks up a topic config by name.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
     TOPIC.iter().find(|key| key.name == name)
 }
 
-/// Group config of this name.
+/// Looks up a group config by name.
 pub fn group_key(name: &str) -> Option<&'static Key> {
     GROUP.iter().find(|key| key.name == name)
 }
 
-/// Client metrics config of this name.
+/// Looks up a client metrics config by name.
 pub fn client_metrics_key(name: &str) -> Option<&'static Key> {
     CLIENT_METRICS.iter().find(|key| key.name == name)
 }
 
-/// Broker keys of which the first that is set counts: `name` and the keys that mean the same in
-/// another unit, in the order of precedence. For `listener.name.X.KEY` the plain key is second.
+/// Returns `name` and its synonyms in other units, in order of precedence: the first one that is set applies. For
+/// `listener.name.X.KEY`, the unprefixed key comes second.
 pub fn broker_synonyms(name: &str) -> Vec<String> {
     for family in FAMILIES {
         if family.contains(&name) {
@@ -97,10 +96,10 @@ pub fn broker_synonyms(name: &str) -> Vec<String> {
     names
 }
 
-/// `KEY` of a key written `listener.name.X.KEY`, without the mechanism that SASL keys carry.
+/// Extracts `KEY` from `listener.name.X.KEY`, also stripping the mechanism prefix of SASL keys.
 pub fn listener_base(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    // No other mechanism has as many keys; they may stand with and without its name.
+    // Only OAUTHBEARER has this many keys; they are valid with or without the mechanism prefix.
     let rest = rest.strip_prefix("oauthbearer.").unwrap_or(rest);
     let with_mechanism = PER_MECHANISM.iter().find(|key| rest.ends_with(*key));
     Some(with_mechanism.copied().unwrap_or(rest))

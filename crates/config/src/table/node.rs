@@ -1,112 +1,119 @@
-//! Identity and roles of a node, the metadata quorum, and the metadata log.
+//! Node identity and roles, the KRaft quorum, and the metadata log.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Check, Key, boolean, int, list, long, string};
 
-/// Identity and roles of a node, the metadata quorum, and the metadata log.
-#[rustfmt::skip] // one key reads as one entry
+/// Node identity and roles, the KRaft quorum, and the metadata log.
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("process.roles").required().list(&["broker", "controller"], false).high()
-        .doc("Roles of this process: broker, controller, or both (a combined node)."),
+        .doc("The roles of this process: broker, controller, or both (combined mode)."),
     int("node.id").required().at_least(0).high()
-        .doc("Number of this node; unique in the cluster and never changed after the first start."),
+        .doc("The id of this node. It must be unique in the cluster and must not change after the first startup."),
     int("broker.id").or("-1").high()
-        .doc("Older name of node.id; when both are set they must be equal."),
+        .doc("The legacy name of node.id. If both are set, they must be equal."),
     string("broker.rack").null()
-        .doc("Rack or zone of this broker, told to clients and used when replicas are placed."),
+        .doc("The rack or zone of this broker. It is reported to clients and used for rack-aware replica placement."),
     boolean("controlled.shutdown.enable").or("true")
-        .doc("Hand leadership to other brokers before stopping."),
+        .doc("Whether the broker transfers partition leadership to other brokers before it shuts down."),
     int("broker.heartbeat.interval.ms").or("2000")
-        .doc("How often a broker tells the active controller that it is alive."),
+        .doc("The interval between a broker's heartbeats to the active controller."),
     int("broker.session.timeout.ms").or("9000")
-        .doc("Silence after which the active controller fences a broker."),
+        .doc("The time without a heartbeat after which the active controller fences a broker."),
     int("initial.broker.registration.timeout.ms").or("60000")
-        .doc("How long a starting broker tries to register before it gives up and exits."),
+        .doc("The time a starting broker keeps trying to register with the controller before it exits."),
     list("controller.listener.names").required().list(&[], false).high()
-        .doc("Listeners that controllers use; the first one is what brokers connect to."),
+        .doc("The names of the controller listeners. Brokers connect to the first one."),
     list("controller.quorum.bootstrap.servers").or("").check(Check::HostPorts).high()
-        .doc("host:port of some controllers, used to find the metadata quorum when its voters are kept in the log."),
+        .doc("The host:port addresses of controllers, used to discover a dynamic KRaft quorum, whose voters are \
+             stored in the log."),
     list("controller.quorum.voters").or("").check(Check::Voters).high()
-        .doc("Fixed set of quorum voters as id@host:port; leave it empty when the voters are kept in the log."),
+        .doc("The voters of a static KRaft quorum, as id@host:port entries. Leave it empty for a dynamic quorum."),
     boolean("controller.quorum.auto.join.enable").or("false").low()
-        .doc("Let a controller that starts as an observer ask to become a voter by itself."),
+        .doc("Whether a controller that starts as an observer automatically requests to become a voter."),
     int("controller.quorum.append.linger.ms").or("25").at_least(0)
-        .meaningless("the controller proposes one batch for all requests that wait, without a timer")
-        .doc("How long the leader may hold back metadata records to write them together."),
+        .meaningless("the controller proposes one batch for all pending requests, without a linger timer")
+        .doc("The time the quorum leader waits to batch metadata records before writing them."),
     int("controller.quorum.election.backoff.max.ms").or("1000").at_least(0).high()
-        .meaningless("elections follow crate raft, whose retries are jittered ticks of the election timeout")
-        .doc("Longest pause before a candidate tries again after a lost election."),
+        .meaningless("elections use the raft crate, which retries after a randomized election timeout")
+        .doc("The maximum backoff before a candidate starts a new election after losing one."),
     int("controller.quorum.election.timeout.ms").or("1000").at_least(0).high()
-        .doc("How long a voter waits for a leader's votes before it starts a new election."),
+        .doc("The time a candidate waits for votes before it starts a new election."),
     int("controller.quorum.fetch.timeout.ms").or("2000").at_least(0).high()
-        .doc("Silence of the leader after which a voter stands for election, and of a majority after which a leader steps down."),
+        .doc("The time without contact after which a voter starts an election, or a leader that cannot reach a \
+             majority resigns."),
     int("controller.quorum.fetch.max.bytes").or("1048576").at_least(1).low()
-        .doc("Most bytes of metadata log in one answer to a Fetch of the metadata partition."),
+        .doc("The maximum number of bytes in one response to a Fetch of the metadata log."),
     int("controller.quorum.fetch.snapshot.max.bytes").or("1048576").at_least(1).low()
-        .doc("Most bytes of a metadata snapshot in one FetchSnapshot answer."),
+        .doc("The maximum number of bytes of a metadata snapshot in one FetchSnapshot response."),
     int("controller.quorum.request.timeout.ms").or("2000").at_least(0)
-        .meaningless("controllers tell each other what is new without waiting for answers, and repeat what got lost")
-        .doc("How long a request inside the quorum may stay unanswered before it is sent again."),
+        .meaningless("controllers push updates to each other without waiting for responses, and resend whatever is lost")
+        .doc("The time to wait for the response to a quorum request before resending it."),
     int("controller.quorum.retry.backoff.ms").or("20").at_least(0).low()
-        .meaningless("controllers tell each other what is new without waiting for answers, and repeat what got lost")
-        .doc("Pause before a failed request inside the quorum is repeated."),
+        .meaningless("controllers push updates to each other without waiting for responses, and resend whatever is lost")
+        .doc("The backoff before retrying a failed quorum request."),
     int("controller.socket.timeout.ms").or("30000")
-        .doc("Timeout of connections from a broker to the active controller."),
+        .doc("The timeout for a broker's connections to the active controller."),
     long("controller.performance.sample.period.ms").or("60000").at_least(100).internal()
-        .meaningless("event times are histograms on /metrics, so there is no periodic report")
-        .doc("Period of the controller's report on slow events."),
+        .meaningless("event processing times are exported as histograms at /metrics, so there is no periodic report")
+        .doc("The interval at which the controller logs a report on slow events."),
     long("controller.performance.always.log.threshold.ms").or("2000").at_least(0).internal()
-        .meaningless("event times are histograms on /metrics, so there is no periodic report")
-        .doc("Controller events slower than this are always logged."),
+        .meaningless("event processing times are exported as histograms at /metrics, so there is no periodic report")
+        .doc("The processing time above which a controller event is always logged."),
     string("metadata.log.dir").null().high()
-        .doc("Directory of the metadata log; the first of log.dirs when unset."),
+        .doc("The directory in which the metadata log is stored. If not set, the first directory in log.dirs is used."),
     int("metadata.log.segment.bytes").or("1073741824").at_least(8_388_608).high()
-        .doc("Largest size of one segment file of the metadata log."),
+        .doc("The maximum size of a metadata log segment file."),
     long("metadata.log.segment.ms").or("604800000").high()
-        .doc("Age after which a new segment of the metadata log is begun."),
+        .doc("The maximum age of the active metadata log segment before a new one is rolled."),
     long("metadata.log.max.record.bytes.between.snapshots").or("20971520").at_least(1).high()
-        .doc("Bytes of new metadata records after which a snapshot is written."),
+        .doc("The number of bytes of new metadata records after which a snapshot is written."),
     long("metadata.log.max.snapshot.interval.ms").or("3600000").at_least(0).high()
-        .doc("Longest time between two metadata snapshots while there are new records; 0 turns the time rule off."),
+        .doc("The maximum time between metadata snapshots if there are new records; 0 disables time-based snapshots."),
     int("metadata.max.idle.interval.ms").or("500").at_least(0).low()
-        .doc("How often an idle active controller writes a no-op record so that the log is seen to advance; 0 turns it off."),
+        .doc("The interval at which an idle active controller writes a no-op record to advance the metadata log; \
+             0 disables this."),
     long("metadata.max.retention.bytes").or("104857600").high()
-        .doc("Total size of metadata log and snapshots above which old ones are deleted."),
+        .doc("The maximum combined size of the metadata log and its snapshots before old segments and snapshots \
+             are deleted."),
     long("metadata.max.retention.ms").or("604800000").high()
-        .doc("Age above which metadata segments and snapshots are deleted."),
+        .doc("How long metadata log segments and snapshots are retained before they are deleted."),
     long("internal.metadata.delete.delay.millis").or("60000").low().internal()
-        .meaningless("obsolete metadata segments and snapshots are unlinked at once, open files stay readable")
-        .doc("Delay before an obsolete file of the metadata log is removed."),
+        .meaningless("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
+        .doc("The delay before an obsolete metadata log file is removed."),
     int("internal.metadata.log.segment.bytes").null().low().internal()
-        .doc("Segment size of the metadata log for tests, without the lower bound of the public key."),
+        .doc("For testing only: overrides metadata.log.segment.bytes without its lower bound."),
     int("internal.metadata.max.batch.size.in.bytes").or("8388608").low().internal()
-        .meaningless("one proposal is one batch, bounded by the limits on requests")
-        .doc("Largest batch of the metadata log."),
+        .meaningless("each proposal is one batch, whose size is bounded by the request limits")
+        .doc("The maximum size of a batch in the metadata log."),
     long("server.max.startup.time.ms").or("9223372036854775807").at_least(0).internal()
-        .meaningless("a start takes as long as recovery needs")
-        .doc("Longest time a start may take before the process gives up."),
+        .meaningless("startup takes as long as recovery requires")
+        .doc("The maximum time that startup may take before the process exits."),
     long("leader.imbalance.check.interval.seconds").or("300").at_least(1).high()
-        .doc("How often the active controller looks for partitions led by another than their preferred replica."),
+        .doc("The interval at which the active controller checks for partitions that are not led by their \
+             preferred replica."),
     boolean("auto.leader.rebalance.enable").or("true").high()
-        .doc("Give leadership back to preferred replicas from time to time."),
+        .doc("Whether the controller periodically moves partition leadership back to the preferred replicas."),
     long("unclean.leader.election.interval.ms").or("300000").at_least(1).internal()
-        .doc("How often the active controller looks for leaderless partitions that allow an unclean election."),
+        .doc("The interval at which the active controller checks for leaderless partitions that allow unclean \
+             leader election."),
     boolean("unstable.api.versions.enable").or("false").high().internal()
-        .meaningless("only finished API versions are ever offered")
-        .doc("Offer request versions that are still in development."),
+        .meaningless("only stable API versions are advertised")
+        .doc("Whether to enable API versions that are still in development."),
     boolean("unstable.feature.versions.enable").or("false").high().internal()
-        .meaningless("only finished feature levels are ever offered")
-        .doc("Offer feature levels that are still in development."),
+        .meaningless("only stable feature levels are advertised")
+        .doc("Whether to enable feature levels that are still in development."),
     int("request.timeout.ms").or("30000").high()
-        .doc("How long this node waits for an answer to a request it sent itself."),
+        .doc("The maximum time this node waits for the response to a request that it sends."),
     int("background.threads").or("10").at_least(1).high().cluster_wide()
-        .meaningless("background work runs on the async runtime, one task for each kind of work")
-        .doc("Threads for background work."),
+        .meaningless("background work runs on the async runtime, with one task per type of work")
+        .doc("The number of threads for background tasks."),
     int("num.io.threads").or("8").at_least(1).high().cluster_wide()
-        .meaningless("requests are processed on the worker threads of the async runtime, one for each core")
-        .doc("Threads that process requests."),
+        .meaningless("requests are processed on the async runtime's worker threads, one per core")
+        .doc("The number of threads that process requests."),
     list("config.providers").or("").list(&[], true).low().cluster_wide()
-        .doc("Names of the sources that dollar-brace references in values may use; env and file exist here."),
+        .doc("The names of the config providers that references in values may use. The env and file providers \
+             are built in."),
 ];

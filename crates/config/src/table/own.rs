@@ -1,61 +1,74 @@
-//! Keys that only this server has, and broker keys that Kafka knows in dynamic configs only.
+//! Ottla-specific keys, and the Kafka broker keys that can only be set dynamically.
 //!
-//! Data only. A row ends with its description.
+//! Data only. Each row ends with its description.
 
 use crate::key::{Check, Key, boolean, long, password, string};
 
-/// Keys of this server.
-#[rustfmt::skip] // one key reads as one entry
+/// Ottla-specific keys.
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"]).high().cluster_wide()
-        .doc("When a write counts as kept: fsync, once it is on disk; os, once the operating system has it, as Kafka does."),
+        .doc("When a write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until it is in \
+             the page cache."),
     string("ottla.http.listener").or("127.0.0.1:9404").check(Check::HttpListener)
-        .doc("Address of /metrics, /jolokia/ and the health checks, or none; a node starts without it if the default port is taken."),
+        .doc("The address for /metrics, /jolokia/ and health checks, or none. If the default port is in use, the \
+             node starts without it."),
     string("ottla.http.user").or("ottla")
-        .doc("User of that address, who logs in with ottla.http.password."),
+        .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
     password("ottla.http.password").null()
-        .doc("Password (HTTP basic) without which that address shows only /livez, /readyz, /healthz and /startupz."),
+        .doc("The HTTP Basic password. If set, unauthenticated clients can access only /livez, /readyz, /healthz \
+             and /startupz."),
     string("ottla.http.password.file").null()
-        .doc("File with that password alone."),
+        .doc("The path of a file that contains only the HTTP Basic password; an alternative to ottla.http.password."),
     password("ottla.http.token").null()
-        .doc("Token (HTTP bearer) that does the same as the password; with both, either is enough."),
+        .doc("The bearer token for the HTTP listener. It grants the same access as the password; if both are \
+             set, either is accepted."),
     string("ottla.http.token.file").null()
-        .doc("File with that token alone, which Prometheus can read too."),
+        .doc("The path of a file that contains only the bearer token, so Prometheus can read it too; an \
+             alternative to ottla.http.token."),
     string("ottla.http.ssl.keystore.location").null()
-        .doc("File with the private key and the certificates of that address; it speaks HTTPS then."),
+        .doc("The path of the key store with the HTTP listener's private key and certificates. Setting it enables HTTPS."),
     string("ottla.http.ssl.keystore.type").or("JKS")
-        .doc("Format of that file: JKS, PKCS12 or PEM."),
+        .doc("The format of the HTTP listener's key store: JKS, PKCS12 or PEM."),
     password("ottla.http.ssl.keystore.password").null()
-        .doc("Password of that file."),
+        .doc("The password of the HTTP listener's key store."),
     password("ottla.http.ssl.key.password").null()
-        .doc("Password of the private key in it."),
+        .doc("The password of the private key in the HTTP listener's key store."),
     string("ottla.ssl.crl.location").null().per_broker()
-        .doc("File with certificate revocation lists, in PEM or DER. A certificate that no current CRL covers is rejected."),
+        .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
+             current CRL is rejected."),
     boolean("ottla.ssl.crl.fetch.enable").or("false")
-        .doc("Check certificates against the CRLs at their distribution points; Java's `checkRevocation` in `KAFKA_OPTS` sets it."),
+        .doc("Whether to check certificates against CRLs from their distribution points. `checkRevocation` in \
+             `KAFKA_OPTS` enables it."),
     string("ottla.metrics.rules").or("")
-        .doc("File with rules of the Prometheus JMX exporter for the names of metrics at /metrics; if empty, Strimzi's names are used."),
+        .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
+             Strimzi's names are used."),
     string("ottla.otlp.endpoint").or("").check(Check::OtlpEndpoint)
-        .doc("OpenTelemetry collector to which all metrics are sent, such as http://127.0.0.1:4318; empty for none."),
+        .doc("The OpenTelemetry collector that all metrics are exported to, such as http://127.0.0.1:4318. If \
+             empty, export is disabled."),
     long("ottla.otlp.interval.ms").or("60000").at_least(100)
-        .doc("Interval at which metrics are sent to the OpenTelemetry collector."),
+        .doc("The interval at which metrics are exported to the OpenTelemetry collector."),
     long("ottla.otlp.trace.every").or("0").at_least(0).cluster_wide()
-        .doc("One in this many requests is sent to the OpenTelemetry collector as a trace; 0 for none."),
+        .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
+             disables tracing."),
     string("ottla.produce.validation").or("header").one_of(&["header", "records"])
-        .doc("How batches are checked on produce: their headers and checksums, or every record as Kafka does."),
+        .doc("How produced batches are validated: header checks batch headers and checksums; records checks \
+             every record, like Kafka."),
     long("ottla.scrub.bytes.per.second").or("4194304").at_least(0).cluster_wide()
-        .doc("Bytes a second of closed segments that are verified in the background; 0 turns it off."),
+        .doc("The rate, in bytes per second, at which closed segments are verified in the background; 0 disables \
+             scrubbing."),
     long("ottla.scrub.interval.ms").or("604800000").at_least(1).cluster_wide()
-        .doc("Time between the starts of two verifications of all logs."),
+        .doc("The time between the starts of consecutive background verification passes over all logs."),
 ];
 
-/// Keys that exist in dynamic broker configs only (KIP-73, KIP-113).
-#[rustfmt::skip] // one key reads as one entry
+/// Keys that can only be set as dynamic broker configs (KIP-73, KIP-113).
+#[rustfmt::skip] // keep one entry per key
 pub(super) const DYNAMIC_ONLY: &[Key] = &[
     long("leader.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("Bytes a second that throttled replicas may read from this leader."),
+        .doc("The maximum rate, in bytes per second, at which this broker serves replication traffic for \
+             throttled leader replicas."),
     long("follower.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("Bytes a second that throttled replicas of this follower may fetch."),
+        .doc("The maximum rate, in bytes per second, at which this broker fetches for throttled follower replicas."),
     long("replica.alter.log.dirs.io.max.bytes.per.second").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("Bytes a second that may be moved between data directories."),
+        .doc("The maximum rate, in bytes per second, at which replicas are moved between log directories."),
 ];

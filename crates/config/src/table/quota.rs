@@ -1,51 +1,51 @@
 //! Quotas, metrics and telemetry.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Key, class, int, list, long, string};
 
 /// Quotas, metrics and telemetry.
-#[rustfmt::skip] // one key reads as one entry
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("quota.window.num").or("11").at_least(1).low()
-        .doc("Samples kept for client quotas."),
+        .doc("The number of samples retained for client quotas."),
     int("quota.window.size.seconds").or("1").at_least(1).low()
-        .doc("Length of one sample of client quotas."),
+        .doc("The duration of each sample for client quotas."),
     int("replication.quota.window.num").or("11").at_least(1).low()
-        .doc("Samples kept for replication quotas."),
+        .doc("The number of samples retained for replication quotas."),
     int("replication.quota.window.size.seconds").or("1").at_least(1).low()
-        .doc("Length of one sample of replication quotas."),
+        .doc("The duration of each sample for replication quotas."),
     int("alter.log.dirs.replication.quota.window.num").or("11").at_least(1).low()
-        .meaningless("moves are throttled evenly, without samples")
-        .doc("Samples kept for the quota on moves between directories."),
+        .meaningless("moves between log directories are throttled at a steady rate, without sampling")
+        .doc("The number of samples retained for the quota on moves between log directories."),
     int("alter.log.dirs.replication.quota.window.size.seconds").or("1").at_least(1).low()
-        .meaningless("moves are throttled evenly, without samples")
-        .doc("Length of one sample of the quota on moves between directories."),
+        .meaningless("moves between log directories are throttled at a steady rate, without sampling")
+        .doc("The duration of each sample for the quota on moves between log directories."),
     int("controller.quota.window.num").or("11").at_least(1).low()
-        .doc("Samples kept for quotas on topic and partition changes."),
+        .doc("The number of samples retained for controller mutation quotas."),
     int("controller.quota.window.size.seconds").or("1").at_least(1).low()
-        .doc("Length of one sample of quotas on topic and partition changes."),
+        .doc("The duration of each sample for controller mutation quotas."),
     class("client.quota.callback.class").null().low().refused("policy plug-ins")
-        .doc("Java class that decides client quotas."),
+        .doc("The Java class that determines client quotas."),
     list("metric.reporters").or("org.apache.kafka.common.metrics.JmxReporter").list(&[], true).low().cluster_wide()
-        .meaningless("Java reporters cannot be loaded; metrics are served as Prometheus text")
-        .doc("Java classes that report metrics."),
+        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .doc("The Java classes used as metrics reporters."),
     list("kafka.metrics.reporters").or("").list(&[], true).low()
-        .meaningless("Java reporters cannot be loaded; metrics are served as Prometheus text")
-        .doc("Java classes that report server metrics."),
+        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .doc("The Java classes used as reporters for server (Yammer) metrics."),
     int("kafka.metrics.polling.interval.secs").or("10").at_least(1).low()
-        .meaningless("Java reporters cannot be loaded; metrics are served as Prometheus text")
-        .doc("How often Java reporters are asked to report."),
+        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .doc("The interval at which Java metrics reporters poll the metrics."),
     int("metrics.num.samples").or("2").at_least(1).low()
         .meaningless("rates are moving averages over 1, 5 and 15 minutes")
-        .doc("Samples kept for rates."),
+        .doc("The number of samples retained for computing rates."),
     long("metrics.sample.window.ms").or("30000").at_least(1).low()
         .meaningless("rates are moving averages over 1, 5 and 15 minutes")
-        .doc("Length of one sample of rates."),
+        .doc("The duration of each sample for computing rates."),
     string("metrics.recording.level").or("INFO").low()
-        .meaningless("every metric is recorded; an unread one costs an atomic add")
-        .doc("Level of detail of recorded metrics."),
+        .meaningless("all metrics are always recorded, at the cost of one atomic add each")
+        .doc("The level of detail at which metrics are recorded."),
     int("telemetry.max.bytes").or("1048576").at_least(1).low()
-        .doc("Largest telemetry push that is accepted from a client."),
+        .doc("The maximum size of a telemetry push that the broker accepts from a client."),
 ];

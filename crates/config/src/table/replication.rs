@@ -1,37 +1,38 @@
 //! Replication between brokers.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Key, boolean, int, long, string};
 
 /// Replication between brokers.
-#[rustfmt::skip] // one key reads as one entry
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("num.replica.fetchers").or("1").at_least(1).high().cluster_wide()
-        .doc("Fetcher threads for each source broker."),
+        .doc("The number of fetchers that replicate from each source broker."),
     long("replica.lag.time.max.ms").or("30000").high()
-        .doc("A follower that has not caught up for this long leaves the in-sync set."),
+        .doc("The time a follower may go without catching up to the leader before it is removed from the ISR."),
     int("replica.fetch.max.bytes").or("1048576").at_least(0)
-        .doc("Bytes of one partition that a follower asks for."),
+        .doc("The maximum number of bytes that a follower requests per partition."),
     int("replica.fetch.response.max.bytes").or("10485760").at_least(0)
-        .doc("Bytes that a follower asks for in one answer."),
+        .doc("The maximum number of bytes that a follower requests for an entire Fetch response."),
     int("replica.fetch.wait.max.ms").or("500").high()
-        .doc("How long a leader may hold a follower's Fetch when there is nothing new."),
+        .doc("The maximum time a leader holds a follower's Fetch request while waiting for new records."),
     int("replica.fetch.min.bytes").or("1").high()
-        .doc("Bytes for which a leader holds a follower's Fetch."),
+        .doc("The minimum number of bytes that a leader waits for before responding to a follower's Fetch request."),
     int("replica.fetch.backoff.ms").or("1000").at_least(0)
-        .doc("Pause of a follower after a failed Fetch."),
+        .doc("The maximum time a follower backs off after a failed Fetch request."),
     int("replica.socket.timeout.ms").or("30000").high()
-        .doc("Timeout of a follower's connection to a leader."),
+        .doc("The timeout for a follower's connection to a leader."),
     int("replica.socket.receive.buffer.bytes").or("65536").high()
-        .not_yet("socket buffers of followers")
-        .doc("SO_RCVBUF of a follower's connection to a leader."),
+        .not_yet("sizing the socket buffers of followers")
+        .doc("The SO_RCVBUF size of a follower's connection to a leader."),
     long("replica.high.watermark.checkpoint.interval.ms").or("5000").high()
-        .doc("How often the high watermarks of each directory are written."),
+        .doc("The interval at which each log directory's high watermarks are checkpointed."),
     string("replica.selector.class").null()
-        .doc("Kafka's RackAwareReplicaSelector sends a consumer to a replica in its rack (KIP-392); other classes do nothing here."),
+        .doc("Set to Kafka's RackAwareReplicaSelector to let consumers fetch from a replica in their rack \
+             (KIP-392). Others are ignored."),
     boolean("follower.fetch.last.tiered.offset.enable").or("false").cluster_wide()
         .not_yet("tiered storage")
-        .doc("Let a new follower begin at the last tiered offset."),
+        .doc("Whether a new follower starts replicating at the last tiered offset."),
 ];

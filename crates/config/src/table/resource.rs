@@ -1,83 +1,85 @@
-//! Configs of a group, and of a client metrics subscription.
+//! Group configs and client metrics subscription configs.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Check, Key, boolean, int, list, long, same, string};
 
 /// Configs of a group.
-#[rustfmt::skip] // one key reads as one entry
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("consumer.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.consumer.assignment.interval.ms")])
-        .doc("Shortest time between two assignments of this group."),
+        .doc("The minimum time between target assignment computations for this group."),
     int("consumer.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.consumer.heartbeat.interval.ms")])
-        .doc("Heartbeat interval given to members."),
+        .doc("The heartbeat interval for members of this group."),
     int("consumer.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.consumer.session.timeout.ms")])
-        .doc("Silence after which a member leaves the group."),
+        .doc("The time without a heartbeat after which a member is removed from this group."),
     boolean("errors.deadletterqueue.copy.record.enable").or("false")
-        .doc("Copy key and value of a record into its dead letter."),
+        .doc("Whether a record's key and value are copied into its dead letter record."),
     string("errors.deadletterqueue.topic.name").or("")
-        .doc("Topic for records that are rejected or delivered too often; needs share.version=2."),
+        .doc("The dead letter topic for records that are rejected or exceed the delivery count limit. Requires \
+             share.version=2."),
     int("share.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.share.assignment.interval.ms")])
-        .doc("Shortest time between two assignments of this group."),
+        .doc("The minimum time between target assignment computations for this group."),
     string("share.auto.offset.reset").or("latest").check(Check::ShareOffsetReset)
-        .doc("Where a share partition begins: earliest, latest, or by_duration: and an ISO 8601 duration."),
+        .doc("Where a new share-partition starts: earliest, latest, or by_duration: followed by an ISO 8601 duration."),
     int("share.delivery.count.limit").or("5").at_least(2)
         .from(&[same("group.share.delivery.count.limit")])
-        .doc("How often a record is delivered before it is given up."),
+        .doc("The maximum number of delivery attempts for a record before it is archived."),
     int("share.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.share.heartbeat.interval.ms")])
-        .doc("Heartbeat interval given to members."),
+        .doc("The heartbeat interval for members of this group."),
     string("share.isolation.level").or("read_uncommitted").one_of(&["read_committed", "read_uncommitted"])
-        .doc("Whether records of open or aborted transactions are delivered."),
+        .doc("Whether records of open or aborted transactions are delivered (read_uncommitted) or not (read_committed)."),
     int("share.partition.max.record.locks").or("2000").at_least(100)
         .from(&[same("group.share.partition.max.record.locks")])
-        .doc("Most locked records of one share partition."),
+        .doc("The maximum number of record locks per share-partition."),
     int("share.record.lock.duration.ms").or("30000").at_least(1000)
         .from(&[same("group.share.record.lock.duration.ms")])
-        .doc("How long a delivered record stays locked for its consumer."),
+        .doc("The duration of the acquisition lock on a record delivered to a share consumer."),
     boolean("share.renew.acknowledge.enable").or("true")
-        .doc("Let consumers prolong the lock of a record."),
+        .doc("Whether consumers may renew the acquisition lock on a record."),
     int("share.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.share.session.timeout.ms")])
-        .doc("Silence after which a member leaves the group."),
+        .doc("The time without a heartbeat after which a member is removed from this group."),
     long("streams.acceptable.recovery.lag").or("10000").at_least(0)
         .from(&[same("group.streams.acceptable.recovery.lag")])
-        .doc("A warm-up task takes over when it lacks at most so many records."),
+        .doc("The maximum lag, in records, at which a warm-up task is considered caught up and can become active."),
     int("streams.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.streams.assignment.interval.ms")])
-        .doc("Shortest time between two assignments of this group."),
+        .doc("The minimum time between target assignment computations for this group."),
     int("streams.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.streams.heartbeat.interval.ms")])
-        .doc("Heartbeat interval given to members."),
+        .doc("The heartbeat interval for members of this group."),
     int("streams.initial.rebalance.delay.ms").or("3000").at_least(0)
         .from(&[same("group.streams.initial.rebalance.delay.ms")])
-        .doc("How long an empty group waits for more members before its first assignment."),
+        .doc("The time an empty group waits for more members to join before its first assignment."),
     int("streams.num.standby.replicas").or("0").at_least(0)
         .from(&[same("group.streams.num.standby.replicas")])
-        .doc("Standby copies of each task's state."),
+        .doc("The number of standby replicas for each stateful task."),
     int("streams.num.warmup.replicas").or("2").at_least(0)
         .from(&[same("group.streams.num.warmup.replicas")])
-        .doc("Most tasks whose state is copied at a time before they move."),
+        .doc("The maximum number of concurrent warm-up tasks, which restore state before a task moves."),
     int("streams.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.streams.session.timeout.ms")])
-        .doc("Silence after which a member leaves the group."),
+        .doc("The time without a heartbeat after which a member is removed from this group."),
     int("streams.task.offset.interval.ms").or("60000").at_least(1)
         .from(&[same("group.streams.task.offset.interval.ms")])
-        .doc("Interval at which members tell how far their copies of state are."),
+        .doc("The interval at which members report their task offsets."),
 ];
 
 /// Configs of a client metrics subscription (KIP-714).
-#[rustfmt::skip] // one key reads as one entry
+#[rustfmt::skip] // keep one entry per key
 pub(super) const CLIENT_METRICS: &[Key] = &[
     int("interval.ms").or("300000")
-        .doc("How often clients push their metrics, 100 ms to an hour."),
+        .doc("The interval at which clients push their metrics, from 100 ms to one hour."),
     list("match").or("").list(&[], true)
-        .doc("Which clients are meant, as name=pattern; all when empty."),
+        .doc("The clients that the subscription applies to, as name=pattern entries. If empty, it applies to all \
+             clients."),
     list("metrics").or("").list(&[], true)
-        .doc("Prefixes of the metrics that are wanted; * is all."),
+        .doc("The name prefixes of the metrics to collect; * collects all metrics."),
 ];

@@ -1,178 +1,183 @@
 //! Authorization, TLS, SASL and delegation tokens.
 //!
-//! Data only: names, types, defaults and bounds are those of Apache Kafka 4.3; descriptions and
-//! status are ours. A row ends with its description.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Each row ends with its description.
 
 use crate::key::{Key, boolean, class, double, int, list, long, password, short, string};
 
-/// Why the keys of Kafka's thread that renews tickets have no effect.
-const TICKETS: &str = "the system's library of Kerberos fetches a ticket when one is needed";
+/// The reason the keys of Kafka's ticket renewal thread have no effect.
+const TICKETS: &str = "the system's Kerberos library obtains tickets on demand";
 
-/// What a key needs that names another class than Kafka's own.
-const JAVA_CLASS: &str = "a loader for Java classes";
+/// The unsupported feature that a key requires if it names a class other than Kafka's built-in ones.
+const JAVA_CLASS: &str = "loading Java classes";
 
 /// Authorization, TLS, SASL and delegation tokens.
-#[rustfmt::skip] // one key reads as one entry
+#[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("authorizer.class.name").or("").low()
-        .doc("Class that decides who may do what; empty allows everything to everyone."),
+        .doc("The authorizer class that enforces ACLs. If empty, authorization is disabled and all operations \
+             are allowed."),
     class("principal.builder.class").or("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
         .refused(JAVA_CLASS)
-        .doc("Java class that turns a connection's identity into a principal."),
+        .doc("The Java class that builds a principal from a connection's authenticated identity."),
     string("security.providers").null().low().refused(JAVA_CLASS)
-        .doc("Java classes of security providers."),
+        .doc("The Java classes that supply security providers."),
     password("delegation.token.secret.key").null()
-        .doc("Secret from which delegation tokens are made."),
+        .doc("The secret key used to generate and verify delegation tokens."),
     long("delegation.token.max.lifetime.ms").or("604800000").at_least(1)
-        .doc("Longest life of a delegation token."),
+        .doc("The maximum lifetime of a delegation token."),
     long("delegation.token.expiry.time.ms").or("86400000").at_least(1)
-        .doc("Time after which a delegation token must be renewed."),
+        .doc("The time after which a delegation token expires unless it is renewed."),
     long("delegation.token.expiry.check.interval.ms").or("3600000").at_least(1).low()
-        .doc("How often expired delegation tokens are removed."),
+        .doc("The interval at which expired delegation tokens are removed."),
     boolean("ssl.allow.dn.changes").or("false").low()
-        .doc("Allow a new certificate to have another distinguished name."),
+        .doc("Whether an updated certificate may have a different distinguished name than the current one."),
     boolean("ssl.allow.san.changes").or("false").low()
-        .doc("Allow a new certificate to have fewer alternative names."),
+        .doc("Whether an updated certificate may omit subject alternative names that the current one has."),
     list("ssl.cipher.suites").or("").list(&[], true).per_broker()
-        .doc("Cipher suites that may be used."),
+        .doc("The enabled TLS cipher suites. If empty, all supported suites are enabled."),
     string("ssl.client.auth").or("none").one_of(&["required", "requested", "none"]).per_broker()
-        .doc("Whether clients must, may or need not show a certificate. A SASL_SSL listener takes it only with its own prefix."),
+        .doc("Whether TLS client authentication is required, requested or off. On SASL_SSL listeners it needs \
+             the listener.name prefix."),
     list("ssl.enabled.protocols").or("TLSv1.2,TLSv1.3").list(&[], true).per_broker()
-        .doc("TLS versions that may be used."),
-    string("ssl.protocol").or("TLSv1.3").per_broker().meaningless("it chooses parts of Java's TLS")
-        .doc("TLS version that is preferred."),
+        .doc("The enabled TLS protocol versions."),
+    string("ssl.protocol").or("TLSv1.3").per_broker().meaningless("it configures Java's TLS implementation")
+        .doc("The preferred TLS protocol version."),
     string("ssl.provider").null().per_broker().meaningless("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
-        .doc("Java security provider of TLS."),
+        .doc("The Java security provider used for TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
-        .doc("How the name in a server's certificate is checked."),
+        .doc("The algorithm for verifying a server's hostname against its certificate. An empty value disables \
+             hostname verification."),
     class("ssl.engine.factory.class").null().low().per_broker().refused(JAVA_CLASS)
-        .doc("Java class that creates TLS engines."),
+        .doc("The Java class that creates TLS engines."),
     password("ssl.key.password").null().per_broker()
-        .doc("Password of the private key."),
-    string("ssl.keymanager.algorithm").or("SunX509").per_broker().meaningless("it chooses parts of Java's TLS")
-        .doc("Algorithm of the key manager."),
+        .doc("The password of the private key."),
+    string("ssl.keymanager.algorithm").or("SunX509").per_broker().meaningless("it configures Java's TLS implementation")
+        .doc("The key manager algorithm for TLS connections."),
     password("ssl.keystore.certificate.chain").null().per_broker()
-        .doc("Certificate chain in PEM form."),
+        .doc("The certificate chain in PEM format."),
     password("ssl.keystore.key").null().per_broker()
-        .doc("Private key in PEM form."),
+        .doc("The private key in PEM format."),
     string("ssl.keystore.location").null().per_broker()
-        .doc("File with the private key and its certificates."),
+        .doc("The path of the key store, which contains the private key and its certificate chain."),
     password("ssl.keystore.password").null().per_broker()
-        .doc("Password of the key file."),
+        .doc("The password of the key store."),
     string("ssl.keystore.type").or("JKS").per_broker()
-        .doc("Format of the key file."),
+        .doc("The file format of the key store."),
     string("ssl.principal.mapping.rules").or("DEFAULT").low()
-        .doc("Rules that shorten a certificate's distinguished name to a principal."),
-    string("ssl.secure.random.implementation").null().low().per_broker().meaningless("it chooses parts of Java's TLS")
-        .doc("Random number generator of TLS."),
-    string("ssl.trustmanager.algorithm").or("PKIX").per_broker().meaningless("it chooses parts of Java's TLS")
-        .doc("Algorithm of the trust manager."),
+        .doc("The rules that map a client certificate's distinguished name to a principal name."),
+    string("ssl.secure.random.implementation").null().low().per_broker().meaningless("it configures Java's TLS implementation")
+        .doc("The random number generator used for TLS."),
+    string("ssl.trustmanager.algorithm").or("PKIX").per_broker().meaningless("it configures Java's TLS implementation")
+        .doc("The trust manager algorithm for TLS connections."),
     password("ssl.truststore.certificates").null().per_broker()
-        .doc("Trusted certificates in PEM form."),
+        .doc("The trusted certificates in PEM format."),
     string("ssl.truststore.location").null().per_broker()
-        .doc("File with the trusted certificates."),
+        .doc("The path of the trust store, which contains the trusted certificates."),
     password("ssl.truststore.password").null().per_broker()
-        .doc("Password of the file with trusted certificates."),
+        .doc("The password of the trust store."),
     string("ssl.truststore.type").or("JKS").per_broker()
-        .doc("Format of the file with trusted certificates."),
+        .doc("The file format of the trust store."),
     list("sasl.enabled.mechanisms").or("GSSAPI").list(&[], true).per_broker()
-        .doc("SASL mechanisms that clients may use."),
+        .doc("The SASL mechanisms that clients may use to authenticate."),
     string("sasl.mechanism.inter.broker.protocol").or("GSSAPI").per_broker()
-        .doc("SASL mechanism among brokers."),
+        .doc("The SASL mechanism used for inter-broker communication."),
     string("sasl.mechanism.controller.protocol").or("GSSAPI").high()
-        .doc("SASL mechanism towards controllers."),
+        .doc("The SASL mechanism used for communication with controllers."),
     password("sasl.jaas.config").null().per_broker()
-        .doc("Login module and its options."),
+        .doc("The JAAS login module and its options."),
     class("sasl.client.callback.handler.class").null().refused(JAVA_CLASS)
-        .doc("Java class for client-side SASL callbacks."),
+        .doc("The Java class that handles client-side SASL callbacks."),
     class("sasl.server.callback.handler.class").null().refused(JAVA_CLASS)
-        .doc("Java class for server-side SASL callbacks. Kafka's own for OAUTHBEARER are built in."),
+        .doc("The Java class that handles server-side SASL callbacks. Kafka's OAUTHBEARER handlers are built in."),
     int("sasl.server.max.receive.size").or("524288")
-        .doc("Largest SASL message that is accepted."),
+        .doc("The maximum size of a SASL message that the broker accepts."),
     class("sasl.login.callback.handler.class").null().refused(JAVA_CLASS)
-        .doc("Java class for login callbacks. Kafka's own for OAUTHBEARER are built in."),
+        .doc("The Java class that handles SASL login callbacks. Kafka's OAUTHBEARER handlers are built in."),
     class("sasl.login.class").null().refused(JAVA_CLASS)
-        .doc("Java class that logs in."),
+        .doc("The Java class that performs the SASL login."),
     int("sasl.login.connect.timeout.ms").null().low()
-        .doc("Connect timeout towards the identity provider."),
+        .doc("The timeout for connecting to the identity provider."),
     int("sasl.login.read.timeout.ms").null().low()
-        .doc("Read timeout towards the identity provider."),
+        .doc("The timeout for reading a response from the identity provider."),
     short("sasl.login.refresh.buffer.seconds").or("300").per_broker()
-        .doc("Time before the expiry of a login in which it is refreshed in any case."),
+        .doc("The minimum remaining lifetime of a login credential: it is refreshed at least this long before it \
+             expires."),
     short("sasl.login.refresh.min.period.seconds").or("60").per_broker()
-        .doc("Shortest time before a login is refreshed."),
+        .doc("The minimum time to wait before refreshing a login credential."),
     double("sasl.login.refresh.window.factor").or("0.8").per_broker()
-        .doc("Share of a login's life after which it is refreshed."),
+        .doc("The fraction of a login credential's lifetime after which it is refreshed."),
     double("sasl.login.refresh.window.jitter").or("0.05").per_broker()
-        .doc("Random share of a login's life added to that."),
+        .doc("The maximum random jitter, as a fraction of the credential's lifetime, added to the refresh time."),
     long("sasl.login.retry.backoff.ms").or("100").low()
-        .doc("First pause between two login attempts."),
+        .doc("The initial backoff between login attempts to the identity provider. It doubles after each failure."),
     long("sasl.login.retry.backoff.max.ms").or("10000").low()
-        .doc("Longest pause between two login attempts."),
+        .doc("The total time allowed for login attempts to the identity provider, which also caps the backoff."),
     string("sasl.kerberos.kinit.cmd").or("/usr/bin/kinit").per_broker().meaningless(TICKETS)
-        .doc("Path of the kinit program."),
+        .doc("The path of the Kerberos kinit command."),
     long("sasl.kerberos.min.time.before.relogin").or("60000").per_broker().meaningless(TICKETS)
-        .doc("Shortest time between two Kerberos logins."),
+        .doc("The minimum time between Kerberos login attempts."),
     list("sasl.kerberos.principal.to.local.rules").or("DEFAULT").list(&[], true).per_broker()
-        .doc("Rules that shorten a Kerberos principal to a user name."),
+        .doc("The rules that map a Kerberos principal to a short name."),
     string("sasl.kerberos.service.name").null().per_broker()
-        .doc("Service part of the broker's Kerberos principal."),
+        .doc("The service name in the broker's Kerberos principal."),
     double("sasl.kerberos.ticket.renew.jitter").or("0.05").per_broker().meaningless(TICKETS)
-        .doc("Random share added to the renewal time of a ticket."),
+        .doc("The random jitter, as a fraction, added to a Kerberos ticket's renewal time."),
     double("sasl.kerberos.ticket.renew.window.factor").or("0.8").per_broker().meaningless(TICKETS)
-        .doc("Share of a ticket's life after which it is renewed."),
+        .doc("The fraction of a Kerberos ticket's lifetime after which it is renewed."),
     string("sasl.oauthbearer.assertion.algorithm").or("RS256").one_of_any_case(&["ES256", "RS256"])
-        .doc("Algorithm that signs the client assertion."),
+        .doc("The algorithm used to sign the client assertion."),
     string("sasl.oauthbearer.assertion.claim.aud").null()
-        .doc("Audience claim of the client assertion."),
+        .doc("The audience (aud) claim of the client assertion."),
     int("sasl.oauthbearer.assertion.claim.exp.seconds").or("300").between(0, 86_400).low()
-        .doc("Life of the client assertion."),
+        .doc("The lifetime of the client assertion, which determines its exp claim."),
     string("sasl.oauthbearer.assertion.claim.iss").null()
-        .doc("Issuer claim of the client assertion."),
+        .doc("The issuer (iss) claim of the client assertion."),
     boolean("sasl.oauthbearer.assertion.claim.jti.include").or("false")
-        .doc("Give each client assertion an id."),
+        .doc("Whether each client assertion includes a unique id (jti) claim."),
     int("sasl.oauthbearer.assertion.claim.nbf.seconds").or("60").between(0, 3600).low()
-        .doc("How far in the past a client assertion begins to be valid."),
+        .doc("How far in the past the client assertion becomes valid, which determines its nbf claim."),
     string("sasl.oauthbearer.assertion.claim.sub").null()
-        .doc("Subject claim of the client assertion."),
+        .doc("The subject (sub) claim of the client assertion."),
     string("sasl.oauthbearer.assertion.file").null()
-        .doc("File with a ready client assertion."),
+        .doc("The path of a file that contains a pre-generated client assertion."),
     string("sasl.oauthbearer.assertion.private.key.file").null()
-        .doc("File with the key that signs the client assertion."),
+        .doc("The path of the file that contains the private key for signing the client assertion."),
     password("sasl.oauthbearer.assertion.private.key.passphrase").null()
-        .doc("Passphrase of that key."),
+        .doc("The passphrase of the private key that signs the client assertion."),
     string("sasl.oauthbearer.assertion.template.file").null()
-        .doc("File with fixed headers and claims of the client assertion."),
+        .doc("The path of a template file with static headers and claims for the client assertion."),
     string("sasl.oauthbearer.client.credentials.client.id").null()
-        .doc("Client id for the identity provider."),
+        .doc("The client id used to authenticate to the identity provider."),
     password("sasl.oauthbearer.client.credentials.client.secret").null()
-        .doc("Client secret for the identity provider."),
+        .doc("The client secret used to authenticate to the identity provider."),
     int("sasl.oauthbearer.clock.skew.seconds").or("30").low()
-        .doc("Tolerated difference between the clocks of broker and identity provider."),
+        .doc("The tolerated clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").or("").list(&[], true).high()
-        .doc("Audiences that a token must name."),
+        .doc("The accepted audiences. A token's aud claim must contain at least one of them."),
     string("sasl.oauthbearer.expected.issuer").null().high()
-        .doc("Issuer that a token must have."),
+        .doc("The issuer that a token's iss claim must match."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").or("3600000").low()
-        .doc("How often the identity provider's keys are read again."),
+        .doc("The interval at which the identity provider's key set (JWKS) is refreshed."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").or("100").low()
-        .doc("First pause before those keys are asked for again."),
+        .doc("The initial backoff before retrying a failed JWKS request."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").or("10000").low()
-        .doc("Longest pause before those keys are asked for again."),
+        .doc("The maximum backoff before retrying a failed JWKS request."),
     string("sasl.oauthbearer.jwks.endpoint.url").null()
-        .doc("Where the keys are with which the identity provider signs tokens: a URL that begins with https:, http: or file:."),
+        .doc("The https:, http: or file: URL of the key set (JWKS) used to verify the identity provider's token \
+             signatures."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .refused(JAVA_CLASS)
-        .doc("Java class that fetches tokens."),
+        .doc("The Java class that retrieves tokens."),
     class("sasl.oauthbearer.jwt.validator.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
         .refused(JAVA_CLASS)
-        .doc("Java class that checks tokens."),
+        .doc("The Java class that validates tokens."),
     string("sasl.oauthbearer.scope").null()
-        .doc("Scope that is asked for."),
+        .doc("The scope to request from the identity provider."),
     string("sasl.oauthbearer.scope.claim.name").or("scope").low()
-        .doc("Claim that carries the scope."),
+        .doc("The name of the claim that contains the scope."),
     string("sasl.oauthbearer.sub.claim.name").or("sub").low()
-        .doc("Claim that carries the subject."),
+        .doc("The name of the claim that contains the subject."),
     string("sasl.oauthbearer.token.endpoint.url").null()
-        .doc("Where this node gets its own tokens: a URL that begins with https:, http: or file:."),
+        .doc("The https:, http: or file: URL from which this node obtains its own tokens."),
 ];

@@ -1,9 +1,9 @@
-//! Record batches that a short text describes, valid and damaged ones.
+//! Builds valid and corrupt record batches from a short spec.
 //!
-//! `batch:`, followed by parts that are separated by commas: `count=N`, `key=K`, `time=MS`, `codec=NAME`,
+//! A spec is `batch:` followed by comma-separated options: `count=N`, `key=K`, `time=MS`, `codec=NAME`,
 //! `producer=ID:EPOCH:SEQUENCE`, `transactional`, `control`, `size=BYTES` (of each value), `set=AT:HEX` (overwrites
-//! bytes of the batch and then corrects the checksum, unless the bytes are the checksum), `cut=N` (drops N bytes at
-//! the end), `twice`.
+//! bytes of the batch and then recomputes the checksum, unless the bytes are the checksum), `cut=N` (drops the last N
+//! bytes), `twice`.
 
 use anyhow::{Context, Result, bail};
 use ottla_record::{BatchBuilder, Compression};
@@ -11,14 +11,14 @@ use ottla_testkit::codec::{from_hex, to_hex};
 use ottla_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use serde_json::Value as Json;
 
-/// Position of the length, and the position from which it counts.
+/// The position of the length field, and of the first byte that it counts.
 const LENGTH_AT: usize = 8;
 const LENGTH_COUNTS_FROM: usize = 12;
-/// Position of the checksum, and the position from which it covers the batch.
+/// The position of the checksum, and of the first byte that it covers.
 const CRC_AT: usize = 17;
 const COVERED_FROM: usize = 21;
 
-/// Replaces every string that describes a batch by the bytes of the batch in hexadecimal.
+/// Replaces every batch spec with the hex-encoded batch.
 pub(super) fn fill_in(json: &mut Json) -> Result<()> {
     match json {
         Json::Array(items) => items.iter_mut().try_for_each(fill_in),
@@ -46,7 +46,7 @@ fn build(words: &str) -> Result<Vec<u8>> {
         Some("snappy") => Compression::Snappy,
         Some("lz4") => Compression::Lz4,
         Some("zstd") => Compression::Zstd,
-        Some(other) => bail!("no codec is called {other}"),
+        Some(other) => bail!("unknown codec {other}"),
     };
     let mut builder = BatchBuilder::new(codec);
     if let Some(producer) = get("producer") {
@@ -90,7 +90,10 @@ fn build(words: &str) -> Result<Vec<u8>> {
 fn set(bytes: &mut [u8], patch: &str) -> Result<()> {
     let (at, hex) = patch.split_once(':').context("set=AT:HEX")?;
     let (at, new) = (at.parse::<usize>()?, from_hex(hex));
-    bytes.get_mut(at..at + new.len()).context("outside the batch")?.copy_from_slice(&new);
+    bytes
+        .get_mut(at..at + new.len())
+        .context("the patch is outside the batch")?
+        .copy_from_slice(&new);
     if at != CRC_AT {
         let crc = crc32c(&bytes[COVERED_FROM..]);
         bytes[CRC_AT..COVERED_FROM].copy_from_slice(&crc.to_be_bytes());
@@ -98,10 +101,10 @@ fn set(bytes: &mut [u8], patch: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes a batch from the header of another one and records that were compressed elsewhere.
+/// Builds a batch from the header of another batch and externally compressed records.
 ///
 /// # Errors
-/// If the batch is too long for its length field.
+/// Fails if the batch is too long for its length field.
 pub fn repacked(header: &[u8], codec: u8, packed: &[u8]) -> Result<Vec<u8>> {
     let mut bytes = [header, packed].concat();
     let length = i32::try_from(bytes.len() - LENGTH_COUNTS_FROM)?;
@@ -110,7 +113,7 @@ pub fn repacked(header: &[u8], codec: u8, packed: &[u8]) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// CRC-32C bit by bit: slow, but independent of the code that it checks.
+/// Bitwise CRC-32C: slow, but independent of the code under test.
 fn crc32c(bytes: &[u8]) -> u32 {
     let mut crc = u32::MAX;
     for byte in bytes {

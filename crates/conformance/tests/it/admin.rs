@@ -1,4 +1,4 @@
-//! kafka-clients' admin calls: topics, configs, quotas, directories, the quorum.
+//! Admin client calls with kafka-clients: topics, configs, quotas, log directories and the metadata quorum.
 
 use anyhow::{Result, ensure};
 use ottla_conformance::{Setup, ensure_java};
@@ -17,7 +17,10 @@ fn topics_are_created_described_grown_and_deleted() -> Result<()> {
         (&created["partitions"], &created["factor"]),
         (&json!(3), &json!(setup.node.brokers().len()))
     );
-    ensure!(created["configs"].as_i64() > Some(20), "every config comes back: {created}");
+    ensure!(
+        created["configs"].as_i64() > Some(20),
+        "the response should include every config: {created}"
+    );
     setup.call(
         json!({"do": "createTopics", "topic": "assigned", "assignment": {"0": [1], "1": [1]}}),
     )?;
@@ -41,10 +44,10 @@ fn topics_are_created_described_grown_and_deleted() -> Result<()> {
     let described = setup.call(json!({"do": "describeTopics", "topics": ["assigned"]}))?;
     assert_eq!(described["assigned"]["partitions"].as_array().map(Vec::len), Some(5));
     setup.call(json!({"do": "deleteTopics", "topics": ["assigned"]}))?;
-    wait_until("the topic to go", SETTLE, || {
+    wait_until("the topic to be deleted", SETTLE, || {
         setup.driver.refused(&json!({"do": "describeTopics", "topics": ["assigned"]})).is_ok()
     })?;
-    wait_until("its folders to go", Duration::from_secs(90), || {
+    wait_until("the partition directories to be deleted", Duration::from_secs(90), || {
         !setup.node.data().join("assigned-0").exists()
     })
 }
@@ -158,10 +161,10 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
     ] {
         ensure!(configs.get(key).is_some(), "{key} is missing");
     }
-    // Cluster-wide default, then the broker's own value above it.
+    // Set a cluster-wide default, then override it with a per-broker value.
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "", "ops": [["SET", "log.retention.ms", "500000"]]}))?;
     setup.topic("t", 1)?;
-    wait_until("the cluster's default", SETTLE, || {
+    wait_until("the cluster-wide default", SETTLE, || {
         let configs = setup
             .call(json!({"do": "describeConfigs", "type": "TOPIC", "name": "t"}))
             .unwrap_or_default();
@@ -169,7 +172,7 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
             && configs["retention.ms"]["source"] == json!("DYNAMIC_DEFAULT_BROKER_CONFIG")
     })?;
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "1", "ops": [["SET", "log.retention.ms", "600000"]]}))?;
-    wait_until("the broker's own", SETTLE, || {
+    wait_until("the per-broker value", SETTLE, || {
         let configs = setup.call(describe("1")).unwrap_or_default();
         configs["log.retention.ms"]["value"] == json!("600000")
     })?;
@@ -220,7 +223,7 @@ fn quotas_are_stored() -> Result<()> {
     setup.call(
         json!({"do": "alterClientQuotas", "entity": entity, "ops": {"producer_byte_rate": null}}),
     )?;
-    wait_until("one less", SETTLE, || {
+    wait_until("the quota to be removed", SETTLE, || {
         let stored = setup.call(json!({"do": "describeClientQuotas"})).unwrap_or_default();
         stored.as_object().is_some_and(|s| s.len() == 1)
     })?;
@@ -359,7 +362,7 @@ fn directories_are_described() -> Result<()> {
     };
     let before = home(&mut setup)?;
     assert_eq!(before.len(), 1);
-    // A replica that is in this directory already stays there; that is no error.
+    // Moving a replica to the directory it is already in is a no-op, not an error.
     let stay = before[0].clone();
     setup.call(json!({"do": "alterReplicaLogDirs", "topic": "t", "partition": 0, "path": stay}))?;
     assert_eq!(home(&mut setup)?, before);

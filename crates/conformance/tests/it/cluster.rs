@@ -1,4 +1,4 @@
-//! Kafka's tools against several brokers: output and changes that a single broker does not have.
+//! Kafka's tools against a multi-broker cluster: output and operations that a single broker cannot exercise.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Brokers and controllers, Kafka's tools, and a folder for their files.
+/// A cluster of brokers and controllers, Kafka's tools, and a directory for the tools' files.
 struct World {
     cluster: Cluster,
     tools: Tools,
@@ -19,14 +19,14 @@ struct World {
 impl World {
     fn start(brokers: u32, controllers: u32) -> Result<Self> {
         let folder = Folder::new("tools")?;
-        // Leaders move only when a test asks for it.
+        // Leadership changes only when a test triggers it.
         let overrides =
             ["auto.leader.rebalance.enable=false", "unclean.leader.election.enable=false"];
         let cluster = Cluster::start_apart(brokers, controllers, &overrides)?;
         Ok(Self { cluster, tools: Tools::start(folder.path())?, folder })
     }
 
-    /// Runs a command line against the brokers that are up; it must end with code 0.
+    /// Runs a command line against the running brokers. Fails unless it exits with code 0.
     fn run(&mut self, line: &str) -> Result<String> {
         let (tool, rest) = line.split_once(' ').context("words")?;
         let servers = match rest.contains("--bootstrap-controller") {
@@ -36,7 +36,7 @@ impl World {
         let words = servers.into_iter().chain(rest.split_whitespace());
         let mut words: Vec<String> = words.map(str::to_owned).collect();
         if tool == "kafka-cluster" {
-            // `kafka-cluster` wants its command before the options.
+            // `kafka-cluster` expects its subcommand before the options.
             words.rotate_left(2);
         }
         let ran = self.tools.run(tool, &words, "")?;
@@ -44,7 +44,7 @@ impl World {
         Ok(ran.stdout)
     }
 
-    /// Returns the partitions that `kafka-topics --describe` shows with this filter, as `t-0`.
+    /// Returns the partitions that `kafka-topics --describe` lists with this filter, formatted like `t-0`.
     fn shown(&mut self, filter: &str) -> Result<Vec<String>> {
         let text = self.run(&format!("kafka-topics --describe {filter}"))?;
         let partition = |line: &str| {
@@ -128,7 +128,7 @@ fn moves(world: &mut World) -> Result<()> {
     let limits = world.run("kafka-configs --describe --entity-type topics --entity-name one")?;
     ensure!(limits.contains("follower.replication.throttled.replicas=0:1"), "{limits}");
     let mut text = String::new();
-    wait_until("the move", LIMIT, || {
+    wait_until("the reassignment", LIMIT, || {
         text = world.run(&format!("{moved} {there} --verify")).unwrap_or_default();
         text.contains("one-0 is completed.")
     })
@@ -136,29 +136,29 @@ fn moves(world: &mut World) -> Result<()> {
     ensure!(text.contains("Clearing topic-level throttles on topic one"), "{text}");
     let limits = world.run("kafka-configs --describe --entity-type topics --entity-name one")?;
     ensure!(!limits.contains("throttled"), "{limits}");
-    // The new first replica is the preferred leader but does not lead yet.
+    // The new first replica is the preferred leader but is not the leader yet.
     let elect = "kafka-leader-election --election-type preferred --topic one --partition 0";
     let text = world.run(elect)?;
     ensure!(text.contains("Successfully completed leader election"), "{text}");
     let back = world.file("back.json", &plan("3"))?;
     world.run(&format!("{moved} {back} --execute"))?;
-    wait_until("the way back", LIMIT, || {
+    wait_until("the reverse reassignment", LIMIT, || {
         world.run(&format!("{moved} {back} --verify")).is_ok_and(|text| text.contains("completed."))
     })
 }
 
-/// The filters of `kafka-topics --describe`, and an unclean election, while brokers die.
+/// Checks the filters of `kafka-topics --describe` and an unclean election while brokers are killed.
 fn dead_brokers(world: &mut World) -> Result<()> {
     let (three, two) = ("three-0 three-1 three-2", "three-0 three-1 three-2 two-0");
     let (all, without) = (&*format!("one-0 {two}"), "one-0 two-0");
-    // `three` needs two replicas in sync, the others one.
+    // `three` needs two in-sync replicas, the other topics one.
     expect(world, ["", "one-0", "", ""])?;
     world.cluster.kill9(3)?;
     expect(world, [all, two, "one-0", "one-0"])?;
     world.cluster.ottla(&["produce", "two", "--acks", "all"], "only here\n")?;
     world.cluster.kill9(2)?;
     expect(world, [all, "", all, without])?;
-    // The last in-sync replica of `two` is down, and the other one lacks records.
+    // The last in-sync replica of `two` is down, and the other replica is missing records.
     world.cluster.start_node(3)?;
     expect(world, [two, &format!("one-0 {three}"), "two-0", "two-0"])?;
     let elect = "kafka-leader-election --election-type unclean --topic two --partition 0";
@@ -167,8 +167,8 @@ fn dead_brokers(world: &mut World) -> Result<()> {
     expect(world, [two, all, "", ""])
 }
 
-/// Waits until the filters show these partitions: under-replicated; with exactly as many in-sync replicas as
-/// required; with fewer, or without a leader; and without a leader.
+/// Waits until the four filters list these partitions: under-replicated, at min ISR, under min ISR (or leaderless), and
+/// unavailable.
 fn expect(world: &mut World, expected: [&str; 4]) -> Result<()> {
     let filters = [
         "--under-replicated-partitions",
@@ -183,12 +183,12 @@ fn expect(world: &mut World, expected: [&str; 4]) -> Result<()> {
                 world.shown(filter).map_or_else(|error| format!("{error:#}"), |all| all.join(" "));
             seen == expected
         });
-        waited.with_context(|| format!("{filter}: {seen:?} instead of {expected:?}"))?;
+        waited.with_context(|| format!("{filter}: got {seen:?}, expected {expected:?}"))?;
     }
     Ok(())
 }
 
-/// Returns the voters that `describe --status` lists, from these controllers.
+/// Returns the voters that `describe --status` lists when it bootstraps from these controllers.
 fn voters(world: &mut World, controllers: &str) -> Result<Vec<u64>> {
     let quorum = format!("kafka-metadata-quorum --bootstrap-controller {controllers}");
     let text = world.run(&format!("{quorum} describe --status"))?;
@@ -203,10 +203,11 @@ fn wait_for_voters(world: &mut World, asked: &str, expected: &[u64]) -> Result<(
         seen = voters(world, asked);
         seen.as_ref().is_ok_and(|seen| seen == expected)
     })
-    .with_context(|| format!("{seen:?} instead of {expected:?}"))
+    .with_context(|| format!("got {seen:?}, expected {expected:?}"))
 }
 
-/// Any controller can remove and add voters, the leader too, and an unregistered broker leaves the list.
+/// Voters, including the leader, can be removed and added through any controller. An unregistered broker is no longer
+/// listed.
 #[test]
 fn controllers_and_brokers_come_and_go() -> Result<()> {
     ensure_java!();
@@ -216,10 +217,11 @@ fn controllers_and_brokers_come_and_go() -> Result<()> {
         world.cluster.of(id)[field].as_str().unwrap_or_default().to_owned()
     };
     let upgrade = "kafka-features upgrade --feature kraft.version=1";
-    wait_until("each voter to have told where it listens", LIMIT, || world.run(upgrade).is_ok())?;
-    let led = world.cluster.quorum_leader(1).context("a leader")?;
-    let follower = ids.iter().copied().find(|id| *id != led).context("a follower")?;
-    // Removes and adds a follower, then the leader. The requests go to a controller that does not lead at that time.
+    wait_until("every voter to report its endpoints", LIMIT, || world.run(upgrade).is_ok())?;
+    let led = world.cluster.quorum_leader(1).context("no quorum leader")?;
+    let follower = ids.iter().copied().find(|id| *id != led).context("no follower")?;
+    // Remove and re-add a follower, then the leader. The requests go to a controller that is not the leader at the
+    // time.
     for gone in [follower, led] {
         let asked = ids.iter().copied().find(|id| *id != gone && *id != led).context("another")?;
         let asked = of(&world, asked, "controller");
@@ -227,7 +229,7 @@ fn controllers_and_brokers_come_and_go() -> Result<()> {
         let folder = of(&world, gone, "folder");
         let meta = std::fs::read_to_string(format!("{folder}/data/meta.properties"))?;
         let disk = meta.lines().find_map(|line| line.strip_prefix("directory.id="));
-        let disk = disk.context("a directory id")?;
+        let disk = disk.context("no directory id")?;
         let remove =
             format!("remove-controller --controller-id {gone} --controller-directory-id {disk}");
         let text = world.run(&format!("{quorum} {remove}"))?;
@@ -251,8 +253,10 @@ fn controllers_and_brokers_come_and_go() -> Result<()> {
     ensure!(listed(&mut world)? == 2);
     let text = world.run("kafka-cluster unregister --id 2")?;
     ensure!(text.contains("Broker 2 is no longer registered."), "{text}");
-    wait_until("it to be forgotten", LIMIT, || listed(&mut world).is_ok_and(|count| count == 1))?;
-    // The unregistered broker keeps running and stays out until its next start, as Kafka's brokers do.
+    wait_until("the broker to be removed from the list", LIMIT, || {
+        listed(&mut world).is_ok_and(|count| count == 1)
+    })?;
+    // As in Kafka, the unregistered broker keeps running but does not register again until it restarts.
     let log = format!("{}/log", of(&world, 2, "folder"));
     wait_until("the broker to notice", LIMIT, || {
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains("was unregistered"))
@@ -260,8 +264,10 @@ fn controllers_and_brokers_come_and_go() -> Result<()> {
     ensure!(listed(&mut world)? == 1);
     world.cluster.stop_node(2)?;
     world.cluster.start_node(2)?;
-    wait_until("it to come back", LIMIT, || listed(&mut world).is_ok_and(|count| count == 2))?;
+    wait_until("the broker to register again", LIMIT, || {
+        listed(&mut world).is_ok_and(|count| count == 2)
+    })?;
     world.cluster.stop_node(2)?;
-    ensure!(listed(&mut world)? == 2, "a broker that is down is known");
+    ensure!(listed(&mut world)? == 2, "a stopped broker should stay registered");
     Ok(())
 }

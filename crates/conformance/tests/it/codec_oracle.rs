@@ -1,7 +1,7 @@
-//! Apache Kafka's generated codec and ours: the same JSON is the same bytes, both ways.
+//! Checks our codec against Apache Kafka's generated codec: the same JSON maps to the same bytes, in both directions.
 //!
-//! Compares random values of every message in every version that Kafka 4.3.1 has. With `OTTLA_GOLDEN` set, it writes
-//! Kafka's bytes as the golden files of the crates instead.
+//! Compares random values of every message in every version that Kafka 4.3.1 supports. With `OTTLA_GOLDEN` set, it also
+//! writes Kafka's bytes to the crates' golden files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -64,7 +64,7 @@ fn codec<M: Message + std::fmt::Debug>() -> Codec {
 /// A crate with generated code.
 struct Owner {
     name: &'static str,
-    /// Java package of its messages.
+    /// The Java package of the crate's messages.
     package: &'static str,
     table: Table,
 }
@@ -164,7 +164,7 @@ fn every_message_has_kafkas_bytes() -> Result<()> {
     ensure!(first.is_empty(), "{} messages differ:\n{}", first.len(), first.join("\n"));
     let missing: Vec<&str> =
         compared.iter().filter(|(_, count)| **count < values).map(|(name, _)| *name).collect();
-    ensure!(missing == ABSENT, "never compared: {missing:?}");
+    ensure!(missing == ABSENT, "messages that were never compared: {missing:?}");
     eprintln!("{} values of {} messages", compared.values().sum::<u64>(), compared.len());
     match std::env::var_os("OTTLA_GOLDEN") {
         Some(_) => write_golden(&cases, &answers),
@@ -218,17 +218,17 @@ fn ask(cases: &[Case<'_>]) -> Result<String> {
     let mut input = String::new();
     cases.iter().for_each(|case| input.push_str(&case.line()));
     let ran = Java::find()?.run(ORACLE, &[], &input, LIMIT)?;
-    ensure!(ran.code == Some(0), "the oracle ended with {:?}\n{}", ran.code, ran.stderr);
+    ensure!(ran.code == Some(0), "the oracle exited with {:?}\n{}", ran.code, ran.stderr);
     ensure!(
         ran.stdout.lines().count() == cases.len(),
-        "{} answers\n{}",
+        "the oracle returned {} responses\n{}",
         ran.stdout.lines().count(),
         ran.stderr
     );
     Ok(ran.stdout)
 }
 
-/// Returns whether Kafka has the version; a difference is an error.
+/// Returns whether Kafka supports this message version. Fails if the encodings differ.
 fn check(case: &Case<'_>, answer: &str) -> Result<bool> {
     match answer.split('\t').collect::<Vec<_>>()[..] {
         ["absent"] => Ok(false),
@@ -245,11 +245,11 @@ fn check(case: &Case<'_>, answer: &str) -> Result<bool> {
 /// Checks that Kafka decodes our bytes to the original value. Kafka prints no record data.
 fn same(shape: Shape<'_>, ours: &Json, theirs: &Json) -> Result<()> {
     let ours = shape.without_records(ours);
-    ensure!(ours == *theirs, "Kafka reads our bytes as {theirs}");
+    ensure!(ours == *theirs, "Kafka decodes our bytes as {theirs}");
     Ok(())
 }
 
-/// Writes the shortest of the random values of each message and version, in Kafka's bytes.
+/// Writes one short random value per message and version, as encoded by Kafka.
 fn write_golden(cases: &[Case<'_>], answers: &str) -> Result<()> {
     let mut shortest: BTreeMap<(&str, &str, i16), &str> = BTreeMap::new();
     for (case, answer) in cases.iter().zip(answers.lines()) {

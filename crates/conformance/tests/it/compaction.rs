@@ -1,8 +1,8 @@
-//! Kafka's cleaner and Ottla's on copies of one directory: both leave the same records, with equal bytes where
-//! neither a codec nor the clock matters, and Kafka serves the files that Ottla compacted.
+//! Runs Kafka's log cleaner and Ottla's on copies of the same directory. Both must retain the same records, byte for
+//! byte where neither a codec nor the clock matters, and Kafka must be able to serve the files that Ottla compacted.
 #![allow(
     clippy::disallowed_methods,
-    reason = "it copies and reads the files of nodes that have stopped"
+    reason = "the test copies and reads the files of stopped nodes"
 )]
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ fn both_cleaners_leave_the_same() -> Result<()> {
         let (left, right) = (left?, right?);
         assert!(left.len() > 10, "{topic}: {} batches", left.len());
         for (left, right) in left.iter().zip(&right) {
-            assert_eq!(left, right, "{topic}: Kafka's batch and Ottla's");
+            assert_eq!(left, right, "{topic}: Kafka's batch differs from Ottla's");
         }
         assert_eq!(left.len(), right.len(), "{topic}: number of batches");
         sound(&ottla.data().join(&dir))?;
@@ -53,7 +53,7 @@ fn both_cleaners_leave_the_same() -> Result<()> {
     let mut driver = Driver::start(ottla.bootstrap())?;
     for (topic, newest) in [PLAIN, MIXED].iter().zip(&newest) {
         let seen = everything(&mut driver, topic)?;
-        assert_eq!(&seen, newest, "{topic}: what Kafka serves of Ottla's files");
+        assert_eq!(&seen, newest, "{topic}: records that Kafka serves from Ottla's files");
     }
     Ok(())
 }
@@ -67,10 +67,10 @@ fn with_cleaner(on: bool) -> NodeOptions {
         .with("transaction.state.log.min.isr", "1")
 }
 
-/// The newest value of each key.
+/// The latest value of each key.
 type Newest = BTreeMap<String, Option<String>>;
 
-/// Fills both topics; returns what a reader of committed records must find of each.
+/// Fills both topics and returns, for each, the values that a `read_committed` consumer must see.
 fn write(driver: &mut Driver) -> Result<[Newest; 2]> {
     let mut random = Random::new(7);
     let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576",
@@ -89,8 +89,8 @@ fn write(driver: &mut Driver) -> Result<[Newest; 2]> {
         produce(driver, MIXED, &config, records(&mut random, round, 10, &mut mixed))?;
         transact(driver, &mut random, round, &mut mixed)?;
     }
-    // These records fill more than a segment. The cleaner skips only the active one, so it compacts all records
-    // above.
+    // These records fill more than a segment. The cleaner skips only the active segment, so it compacts all earlier
+    // records.
     for (topic, newest) in [(PLAIN, &mut plain), (MIXED, &mut mixed)] {
         let config = json!({"compression.type": "none"});
         produce(driver, topic, &config, records(&mut random, 9, 0, newest))?;
@@ -98,7 +98,7 @@ fn write(driver: &mut Driver) -> Result<[Newest; 2]> {
     Ok([plain, mixed])
 }
 
-/// Makes some two mebibytes of records, of which `tombstones` percent have no value.
+/// Generates about 2 MiB of records, of which `tombstones` percent are tombstones.
 fn records(random: &mut Random, round: usize, tombstones: u64, newest: &mut Newest) -> Vec<Value> {
     (0..2000)
         .map(|number| {
@@ -120,7 +120,7 @@ fn produce(driver: &mut Driver, topic: &str, config: &Value, records: Vec<Value>
     Ok(())
 }
 
-/// Writes committed and aborted transactions with keys that other records have too.
+/// Writes committed and aborted transactions whose keys overlap with those of other records.
 fn transact(
     driver: &mut Driver,
     random: &mut Random,
@@ -149,13 +149,14 @@ fn transact(
     Ok(())
 }
 
-/// Starts a node on a copy of `written`, and stops it when its cleaner has compacted both topics.
+/// Starts a node on a copy of `written`, and stops it once its cleaner has compacted both topics.
 fn compacted(written: &Path, kind: Kind) -> Result<Node> {
     let mut node = Node::prepare(with_cleaner(true))?;
     copy(written, &node.data())?;
     let active = |topic: &str| -> Result<String> {
         let names = logs(&written.join(format!("{topic}-0")))?;
-        let newest = names.last().context("segments")?.file_stem().context("a name")?.to_owned();
+        let newest =
+            names.last().context("segments")?.file_stem().context("no file name")?.to_owned();
         let offset: u64 = newest.to_str().context("digits")?.parse()?;
         Ok(format!("{topic} 0 {offset}"))
     };
@@ -186,7 +187,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the segments of a partition, in order.
+/// Returns the segment files of a partition, in order.
 fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -199,7 +200,7 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(names)
 }
 
-/// Checks that the files of the plain topic are equal, except for files that wait for their deletion.
+/// Checks that the files of the plain topic are identical, ignoring files that are pending deletion.
 fn same_files(kafka: &Path, ottla: &Path) -> Result<()> {
     let files = |data: &Path| -> Result<BTreeMap<String, Vec<u8>>> {
         let mut files = BTreeMap::new();
@@ -223,7 +224,8 @@ fn same_files(kafka: &Path, ottla: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns each batch as text, without what depends on a codec's implementation or on the time of compaction.
+/// Returns each batch as a string, omitting the fields that depend on a codec's implementation or on the time of
+/// compaction.
 fn batches(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for path in logs(dir)? {
@@ -247,7 +249,7 @@ fn batches(dir: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Checks with Kafka's own tool that the batches and indexes are valid.
+/// Checks with `kafka-dump-log` that the batches and indexes are valid.
 fn sound(dir: &Path) -> Result<()> {
     let logs: Vec<String> = logs(dir)?.iter().map(|path| path.display().to_string()).collect();
     let files: Vec<String> = logs
@@ -270,7 +272,7 @@ fn sound(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the newest committed value of each key, as a consumer reads them.
+/// Consumes the topic and returns the latest committed value of each key.
 fn everything(driver: &mut Driver, topic: &str) -> Result<Newest> {
     let end = driver
         .call(&json!({"do": "listOffsets", "topic": topic, "partition": 0, "spec": "latest"}))?;
@@ -280,6 +282,8 @@ fn everything(driver: &mut Driver, topic: &str) -> Result<Newest> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let records = seen.as_array().context("records")?.iter();
     records
-        .map(|record| Ok((text(&record["key"]).context("a key")?, text(&record["value"]))))
+        .map(|record| {
+            Ok((text(&record["key"]).context("a record has no key")?, text(&record["value"])))
+        })
         .collect()
 }

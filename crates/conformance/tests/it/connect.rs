@@ -1,4 +1,4 @@
-//! Kafka Connect and MirrorMaker 2, started as their users do: all records arrive, across restarts of both sides.
+//! Kafka Connect and MirrorMaker 2, started the usual way: all records arrive, across restarts of either side.
 //!
 //! Exactly-once sources need transactions and are not tested here.
 
@@ -16,7 +16,7 @@ use crate::secured;
 
 const SETTLE: Duration = Duration::from_secs(90);
 
-/// Connect copies the lines of a file to a topic, and from there to another file. It logs in over TLS.
+/// Connect copies the lines of a file to a topic, and from there to another file. It authenticates over TLS.
 #[test]
 fn connect_standalone() -> Result<()> {
     ensure_java!();
@@ -31,7 +31,7 @@ fn move_lines(node: &mut Node, lines: &Lines) -> Result<()> {
     let mut worker = lines.worker()?;
     lines.add(0..100)?;
     lines.wait_for_exactly(100).with_context(|| worker.tail())?;
-    // After a restart the worker continues from its stored offsets and those of its group.
+    // After a restart, the worker resumes from its stored source offsets and its group's committed offsets.
     stop(&mut worker)?;
     lines.add(100..200)?;
     let worker = lines.worker()?;
@@ -47,7 +47,7 @@ fn move_lines(node: &mut Node, lines: &Lines) -> Result<()> {
     wait_until("every line", SETTLE, all).with_context(|| worker.tail())
 }
 
-/// The files of one worker.
+/// The config, input and output files of one Connect worker.
 struct Lines {
     folder: Folder,
 }
@@ -113,7 +113,7 @@ plugin.discovery=service_load\n{}",
     }
 }
 
-/// MirrorMaker copies a topic with its configs, its records and a group's offsets to another cluster, where it logs in
+/// MirrorMaker copies a topic's configs and records, and a group's offsets, to another cluster, where it authenticates
 /// over TLS.
 #[test]
 fn mirror_maker() -> Result<()> {
@@ -200,7 +200,7 @@ fn ends(far: &mut Driver) -> Result<[i64; 2]> {
         let found = far.call(
             &json!({"do": "listOffsets", "topic": "near.orders", "partition": partition, "spec": "latest"}),
         )?;
-        *end = found["offset"].as_i64().context("an offset")?;
+        *end = found["offset"].as_i64().context("no offset")?;
     }
     Ok(ends)
 }
@@ -243,7 +243,7 @@ plugin.discovery=service_load\n",
     Process::start(command.arg(&file), &folder.path().join("log"))
 }
 
-/// Java with flags for a quick start, and enough memory for Connect.
+/// Returns Java with flags for fast startup and enough heap for Connect.
 fn java() -> Result<Java> {
     Ok(Java::find()?.with_flags(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]))
 }
@@ -254,7 +254,7 @@ fn stop(process: &mut Process) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the table of programs in the documentation has the tested version.
+/// Checks that the application table in `docs/compatibility.md` lists the tested version.
 fn listed(row: &str) -> Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
     let page = std::fs::read_to_string(page)?;

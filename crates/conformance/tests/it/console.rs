@@ -1,4 +1,4 @@
-//! kafka-get-offsets with every name for a time, and the input and output of the console clients.
+//! `kafka-get-offsets` with every `--time` value, and the input and output of the console clients.
 
 use anyhow::{Result, ensure};
 use ottla_conformance::{Setup, ensure_java, tool_class};
@@ -106,11 +106,11 @@ fn the_console_consumer_prints_what_it_is_asked_for() -> Result<()> {
             ["Partition:0", "Offset:2", "NO_HEADERS", "k3", "nil"],
         ]
     );
-    // The group has committed its offsets, so it reads only records that were written since.
+    // The group has committed its offsets, so it only reads records produced after that.
     setup.online_with("kafka-console-producer", &["--topic", "lines"], "four\nfive\n")?;
     let next = ["--topic", "lines", "--group", "readers", "--max-messages", "1"];
     assert_eq!(setup.online("kafka-console-consumer", &next)?, "four\n");
-    // The group committed after one record, so the other one comes next.
+    // The group committed after one record, so it resumes at the second.
     assert_eq!(setup.online("kafka-console-consumer", &next)?, "five\n");
     let at = ["--topic", "lines", "--partition", "0", "--offset", "1", "--max-messages", "2"];
     assert_eq!(setup.online("kafka-console-consumer", &at)?, "two\nnull\n");

@@ -1,5 +1,5 @@
-//! Groups of the consumer protocol (KIP-848) with kafka-clients: rebalances under load, static members, subscriptions
-//! by pattern, changes of topics, kills of the broker, output of the tools.
+//! Consumer groups using the KIP-848 protocol with kafka-clients: rebalances under load, static members, pattern
+//! subscriptions, topic changes, broker kills and tool output.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn start(session_ms: &str) -> Result<Setup> {
     Setup::with(options)
 }
 
-/// Starts a member of group `g`; `wishes` are its topics, or a pattern.
+/// Starts a member of group `g`. `wishes` is a list of topics or a pattern.
 fn join(setup: &mut Setup, member: &str, wishes: &Value, config: &Value) -> Result<()> {
     let mut all = json!({"group.protocol": "consumer", "retry.backoff.ms": "50", "reconnect.backoff.max.ms": "200"});
     for (name, value) in config.as_object().into_iter().flatten() {
@@ -42,8 +42,10 @@ fn group(setup: &mut Setup) -> Result<Value> {
 }
 
 fn wait_for_state(setup: &mut Setup, state: &str) -> Result<Value> {
-    wait_until("a state", SETTLE, || group(setup).is_ok_and(|g| g["state"] == json!(state)))
-        .map_err(|e| e.context(format!("{state}: {:?}", group(setup))))?;
+    wait_until("the group state", SETTLE, || {
+        group(setup).is_ok_and(|g| g["state"] == json!(state))
+    })
+    .map_err(|e| e.context(format!("{state}: {:?}", group(setup))))?;
     group(setup)
 }
 
@@ -79,7 +81,7 @@ fn members_rebalance_under_load_and_over_kills() -> Result<()> {
         setup.wait_for_balance(&["a", "b", "c"], 6)?;
         let before = wait_for_state(&mut setup, "Stable")?;
         assert_eq!((&before["assignor"], &before["type"]), (&json!(assignor), &json!("Consumer")));
-        // After a kill no member has to join again: epochs and assignments are unchanged.
+        // No member has to rejoin after the kill: epochs and assignments are unchanged.
         setup.node.kill9()?;
         setup.node.restart()?;
         assert_eq!(group(&mut setup)?, before);
@@ -132,10 +134,10 @@ fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
     wait_until("the old assignment", SETTLE, || setup.assigned("b2") == kept)?;
     let after = wait_for_state(&mut setup, "Stable")?;
     assert_eq!((&before["epoch"], epochs(&before)), (&after["epoch"], epochs(&after)));
-    // A second member with the same instance id is refused while the first one is there.
+    // A second member with the same instance id is rejected while the first is active.
     let config = json!({"group.protocol": "consumer", "group.instance.id": "two"});
     setup.call(json!({"do": "member.start", "member": "x", "group": "g", "topics": ["static"], "config": config}))?;
-    wait_until("a refusal", SETTLE, || {
+    wait_until("the member to be rejected", SETTLE, || {
         let state = setup.call(json!({"do": "member.state", "member": "x"})).unwrap_or_default();
         state["error"].as_str().is_some_and(|e| e.starts_with("UnreleasedInstanceIdException"))
     })?;
@@ -160,20 +162,20 @@ fn a_dead_member_loses_its_partitions_after_its_session() -> Result<()> {
         state["assigned"].as_array().is_some_and(|a| a.len() == 2)
     })?;
     join(&mut setup, "a", &json!(["dead"]), &json!({}))?;
-    wait_until("a share", SETTLE, || setup.assigned("a").len() == 1)?;
-    // Kills the driver's whole virtual machine, so the member cannot leave the group.
+    wait_until("a partition to be assigned", SETTLE, || setup.assigned("a").len() == 1)?;
+    // Kill the driver's JVM, so that the member cannot leave the group.
     drop(other);
     setup.wait_for_balance(&["a"], 2)
 }
 
-/// Topics are created, extended and deleted while members subscribe to them by pattern and by name.
+/// Topics are created, expanded and deleted while members subscribe to them by pattern and by name.
 #[test]
 fn topics_that_change_are_assigned_anew() -> Result<()> {
     ensure_java!();
     let mut setup = start("6000")?;
     setup.topic("logs-a", 2)?;
     setup.topic("other", 1)?;
-    // With automatic commits, a client retries for long to commit offsets of the deleted topic.
+    // With auto-commit, a client would keep retrying commits for the deleted topic for a long time.
     let config = json!({"enable.auto.commit": "false"});
     join(&mut setup, "a", &json!("logs-[a-c]+"), &config)?;
     setup.wait_for_balance(&["a"], 2)?;
@@ -192,7 +194,7 @@ fn topics_that_change_are_assigned_anew() -> Result<()> {
     setup.call(
         json!({"do": "member.start", "member": "x", "group": "g", "pattern": "a(b", "config": bad}),
     )?;
-    wait_until("a refusal", SETTLE, || {
+    wait_until("the pattern to be rejected", SETTLE, || {
         let state = setup.call(json!({"do": "member.state", "member": "x"})).unwrap_or_default();
         state["error"].as_str().is_some_and(|e| e.starts_with("InvalidRegularExpression"))
     })
@@ -260,7 +262,7 @@ fn ottla_describes(setup: &Setup) -> Result<Value> {
     Ok(serde_json::from_slice::<Value>(&out.stdout)?[0].clone())
 }
 
-/// Consumers of both protocols share a group that changes from one protocol to the other and back, under load.
+/// Under load, a group with members of both protocols is upgraded to the consumer protocol and downgraded again.
 #[test]
 fn a_group_changes_its_protocol_and_back() -> Result<()> {
     ensure_java!();

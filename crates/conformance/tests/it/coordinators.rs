@@ -1,4 +1,4 @@
-//! Group coordinators that fail: the next one has the members, their assignments and their offsets.
+//! Group coordinator failover: the new coordinator restores the members, their assignments and their offsets.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use ottla_protocol::{
 };
 use ottla_testkit::{Cluster, wait_for};
 
-/// The longest until a group has a coordinator that answers, on a loaded machine.
+/// The timeout for a group's coordinator to become available, allowing for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "read-by-groups";
 
-/// Errors after which a client looks for the coordinator again, or waits for it.
+/// Errors after which a client rediscovers the coordinator or waits for it.
 const LOADING: i16 = 14;
 const NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
@@ -40,7 +40,7 @@ fn three() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Returns the node that coordinates a group, according to the node `asked`.
+/// Returns the coordinator of a group, as reported by node `asked`.
 fn coordinator(cluster: &Cluster, asked: u64, group: &str) -> Result<u64> {
     let request = FindCoordinatorRequest {
         coordinator_keys: vec![Str::from(group)],
@@ -48,12 +48,13 @@ fn coordinator(cluster: &Cluster, asked: u64, group: &str) -> Result<u64> {
     };
     let mut client = RawClient::connect(cluster.bootstrap_of(asked))?;
     let found: FindCoordinatorResponse = client.call(ApiKey::FindCoordinator, 4, &request)?;
-    let found = found.coordinators.first().context("no answer")?;
+    let found = found.coordinators.first().context("no coordinator in the response")?;
     ensure!(found.error_code == 0, "error {}", found.error_code);
     Ok(u64::try_from(found.node_id)?)
 }
 
-/// Repeats a request until the group's coordinator answers it: only the three errors above are retried.
+/// Sends a request to the group's coordinator, retrying until it responds with something other than the three errors
+/// above.
 fn ask<Q: Message, A: Message>(
     cluster: &Cluster,
     asked: u64,
@@ -64,7 +65,7 @@ fn ask<Q: Message, A: Message>(
 ) -> Result<A> {
     wait_for("the coordinator", LIMIT, || {
         let node = coordinator(cluster, asked, group).ok()?;
-        // The answer may still name a node that has just died.
+        // The response may still name a node that has just died.
         let mut client = RawClient::connect(cluster.bootstrap_of(node)).ok()?;
         let answer: A = client.call(api, version, request).ok()?;
         let again = [LOADING, NOT_AVAILABLE, NOT_COORDINATOR].contains(&code(&answer));
@@ -94,7 +95,7 @@ impl<'a> Classic<'a> {
         };
         let api = (ApiKey::JoinGroup, 5);
         let code = |joined: &JoinGroupResponse| joined.error_code;
-        // The first answer only gives a member id (KIP-394).
+        // The first response only assigns a member id (KIP-394).
         request.member_id = ask(cluster, asked, group, api, &request, code)?.member_id;
         let joined = ask(cluster, asked, group, api, &request, code)?;
         ensure!(joined.error_code == 0, "join: {}", joined.error_code);
@@ -165,7 +166,7 @@ fn commit(cluster: &Cluster, asked: u64, member: &Classic<'_>, offset: i64) -> R
     Ok(())
 }
 
-/// Requests all offsets of a group; with `stable` no offset that is part of an open transaction.
+/// Builds a request for all offsets of a group. With `stable`, offsets pending in an open transaction are not returned.
 fn offsets_of(group: &str, stable: bool) -> OffsetFetchRequest {
     OffsetFetchRequest {
         groups: vec![offset_fetch_request::OffsetFetchRequestGroup {
@@ -187,10 +188,10 @@ fn committed(cluster: &Cluster, asked: u64, group: &str) -> Result<i64> {
     let found = ask(cluster, asked, group, (ApiKey::OffsetFetch, 8), &request, error_of)?;
     let topics = found.groups.iter().flat_map(|group| &group.topics);
     let partition = topics.flat_map(|topic| &topic.partitions).next();
-    partition.map(|it| it.committed_offset).context("nothing is committed")
+    partition.map(|it| it.committed_offset).context("no committed offset")
 }
 
-/// Sends a heartbeat of the consumer protocol (KIP-848); epoch 0 joins.
+/// Sends a ConsumerGroupHeartbeat (KIP-848). Epoch 0 joins the group.
 fn beat(
     cluster: &Cluster,
     asked: u64,
@@ -229,7 +230,7 @@ fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
     })?;
     for round in 0..2 {
         cluster.wait_in_sync("__consumer_offsets")?;
-        // Stops the coordinator of one group, then that of the other; one node may coordinate both.
+        // Take down the coordinator of one group, then that of the other. One node may coordinate both.
         let group = if round % 2 == 0 { old } else { new };
         let led = coordinator(&cluster, 1, group)?;
         let other = led % 3 + 1;
@@ -242,9 +243,12 @@ fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
         wait_for("another coordinator", LIMIT, || {
             coordinator(&cluster, other, group).ok().filter(|now| *now != led)
         })?;
-        // No member has to join again, and no offset is lost.
+        // No member has to rejoin, and no offset is lost.
         member.beat(&cluster, other)?;
-        ensure!(committed(&cluster, other, old)? == i64::from(round) + 1, "the offset went back");
+        ensure!(
+            committed(&cluster, other, old)? == i64::from(round) + 1,
+            "the committed offset regressed"
+        );
         commit(&cluster, other, &member, i64::from(round) + 2)?;
         let now = beat(&cluster, other, new, joined.member_epoch)?;
         ensure!(now.member_epoch == joined.member_epoch, "{now:?} after {joined:?}");
@@ -258,8 +262,8 @@ fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
     cluster.stop()
 }
 
-/// Another broker may be the coordinator by then and have later offsets. With the old ones, a client that copies in
-/// transactions would copy records again.
+/// Another broker may have become the coordinator and hold newer offsets. With stale offsets, a
+/// consume-transform-produce client would process records twice.
 #[test]
 fn a_coordinator_without_a_controller_tells_no_stable_offsets() -> Result<()> {
     let overrides = ["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300"];
@@ -274,11 +278,11 @@ fn a_coordinator_without_a_controller_tells_no_stable_offsets() -> Result<()> {
     let mut told = |stable| -> Result<i16> {
         Ok(error_of(&client.call(ApiKey::OffsetFetch, 8, &offsets_of("g", stable))?))
     };
-    wait_for("the coordinator to send clients away", LIMIT, || {
-        (told(true).ok()? == NOT_COORDINATOR).then_some(())
-    })?;
-    // A request for offsets that need not be stable gets the known ones, as with Kafka.
+    wait_for("NOT_COORDINATOR", LIMIT, || (told(true).ok()? == NOT_COORDINATOR).then_some(()))?;
+    // As in Kafka, a request without `require_stable` still returns the cached offsets.
     ensure!(told(false)? == 0);
     cluster.cont(2)?;
-    wait_for("the coordinator to answer again", LIMIT, || (told(true).ok()? == 0).then_some(()))
+    wait_for("the coordinator to serve stable offsets again", LIMIT, || {
+        (told(true).ok()? == 0).then_some(())
+    })
 }

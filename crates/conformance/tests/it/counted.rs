@@ -1,6 +1,6 @@
-//! Values of `/metrics` after a load whose counts are known, under the names that Strimzi uses.
+//! Checks `/metrics` values, under the names that Strimzi uses, after a known workload.
 //!
-//! Apache Kafka has no such page, so these tests pass there without a request.
+//! Apache Kafka has no such endpoint, so these tests return early when run against it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -39,7 +39,7 @@ impl Page {
         }
         sum.with_context(|| {
             let near: Vec<&str> = self.0.lines().filter(|l| l.starts_with(name)).collect();
-            format!("no {name} with {labels:?}; there are {near:#?}")
+            format!("no series {name} with {labels:?}; similar series: {near:#?}")
         })
     }
 }
@@ -71,18 +71,22 @@ fn a_known_load_is_counted_exactly() -> Result<()> {
     for (name, of, expected) in [("messagesin", "counted", 1000.0), ("messagesin", "other", 10.0)] {
         assert_eq!(topic(name, of)?, expected, "{name} of {of}");
     }
-    // A batch that is too large is an error of the producer, not a failure of the broker.
+    // An oversized batch is a client error, not a broker failure.
     ensure!(topic("failedproducerequests", "other").is_err());
     assert_eq!(page.sum("kafka_server_brokertopicmetrics_failedproducerequests_total", &[])?, 0.0);
     let written = topic("bytesin", "counted")?;
-    // Values of 200 bytes and keys of at most 7, and not more than 20 bytes of frame for each.
+    // Each record has a 200-byte value, a key of at most 7 bytes, and at most 20 bytes of overhead.
     ensure!((200_000.0..240_000.0).contains(&written), "{written} bytes in");
     let files: u64 = (0..2)
         .map(|p| setup.node.data().join(format!("counted-{p}/00000000000000000000.log")))
         .map(|f| f.metadata().map_or(0, |m| m.len()))
         .sum();
-    assert_eq!(written, files as f64, "what came in is what was written");
-    assert_eq!(topic("bytesout", "counted")?, written, "it was read once, and whole");
+    assert_eq!(written, files as f64, "bytes in should equal the size of the segments");
+    assert_eq!(
+        topic("bytesout", "counted")?,
+        written,
+        "bytes out should equal bytes in after one full read"
+    );
     ensure!(topic("bytesrejected", "other")? > 1_100_000.0);
     for partition in ["0", "1"] {
         let labels = ["topic=\"counted\"", &format!("partition=\"{partition}\"")];
@@ -93,7 +97,7 @@ fn a_known_load_is_counted_exactly() -> Result<()> {
     requests_add_up(&page)
 }
 
-/// Checks that each request has one answer, counted under its error or NONE, and one measured time.
+/// Checks that every request is counted and timed exactly once, and that errors are counted by error code.
 fn requests_add_up(page: &Page) -> Result<()> {
     for request in ["Produce", "FetchConsumer", "Metadata", "ApiVersions", "CreateTopics"] {
         let label = format!("request=\"{request}\"");
@@ -103,7 +107,7 @@ fn requests_add_up(page: &Page) -> Result<()> {
     }
     let created =
         page.sum("kafka_network_requestmetrics_requests_total", &["request=\"CreateTopics\""])?;
-    // Each request counts once at the broker and once, in an Envelope, at the controller.
+    // Each request is counted once on the broker and once, inside an Envelope, on the controller.
     assert_eq!(created, 4.0);
     let errors = page.sum(
         "kafka_network_requestmetrics_errors_total",
@@ -133,7 +137,7 @@ fn groups_are_counted() -> Result<()> {
         let seen = setup.call(json!({"do": "group.seen", "group": "g"})).unwrap_or_default();
         seen["records"] == json!(30)
     })?;
-    wait_until("their commit", SETTLE, || group("offset_count", &[]).is_ok_and(|c| c == 3.0))?;
+    wait_until("the offset commit", SETTLE, || group("offset_count", &[]).is_ok_and(|c| c == 3.0))?;
     assert_eq!(group("group_count", &["protocol=\"classic\""])?, 1.0);
     assert_eq!(group("classic_group_count", &["state=\"Stable\""])?, 1.0);
     assert_eq!(group("classic_group_count", &["state=\"Empty\""])?, 0.0);
@@ -149,7 +153,7 @@ fn groups_are_counted() -> Result<()> {
     assert_eq!(group("offset_count", &[])?, 2.0);
     // As in Kafka, offsets that are removed together with their group do not count as deleted.
     setup.call(json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
-    wait_until("no group", SETTLE, || {
+    wait_until("the group to be deleted", SETTLE, || {
         group("group_count", &["protocol=\"classic\""]).is_ok_and(|c| c == 0.0)
     })?;
     assert_eq!(group("offset_count", &[])?, 0.0);

@@ -1,6 +1,6 @@
-//! Kills the broker with SIGKILL while it takes records: every acknowledged record is there, once, in order.
+//! Kills the broker with SIGKILL under produce load. Every acknowledged record must survive exactly once and in order.
 //!
-//! `cargo xtask conformance --only crash --kills 200` is the long run.
+//! For a long run, use `cargo xtask conformance --only crash --kills 200`.
 
 use std::time::{Duration, Instant};
 
@@ -9,13 +9,13 @@ use ottla_conformance::{Setup, ensure_java, repeat};
 use ottla_testkit::{Kind, Random, Replay, seed, wait_until};
 use serde_json::{Value, json};
 
-/// Median time within which a killed node accepts records again after its start.
+/// The upper bound for the median time from restarting a killed node until it accepts records.
 const WRITABLE_MAX: Duration = Duration::from_secs(1);
 
 #[test]
 fn acknowledged_records_survive_kills() -> Result<()> {
     ensure_java!();
-    // A JVM takes seconds for each start, and then waits until its former session has ended.
+    // Kafka takes seconds for each start, and then waits for its previous broker session to expire.
     let own = if Kind::target() == Kind::Kafka { 2 } else { 10 };
     let kills = repeat("OTTLA_KILLS", own);
     let seed = seed(0x6b69_6c6c);
@@ -65,12 +65,12 @@ fn a_clean_stop_is_quick_and_keeps_everything() -> Result<()> {
     let took = setup.node.stop()?;
     ensure!(
         setup.node.kind() == Kind::Kafka || took < Duration::from_secs(5),
-        "it took {took:?} to stop"
+        "shutdown took {took:?}"
     );
     for folder in ["crash-0", "crash-1", "crash-2"] {
         ensure!(setup.node.data().join(folder).is_dir(), "{folder}");
     }
-    ensure!(setup.node.data().join(".kafka_cleanshutdown").is_file(), "no clean marker");
+    ensure!(setup.node.data().join(".kafka_cleanshutdown").is_file(), "no clean-shutdown marker");
     setup.node.restart()?;
     wait_for_more(&mut setup, 500)?;
     setup.call(json!({"do": "load.stop", "load": "l"}))?;

@@ -1,5 +1,5 @@
-//! The dashboards and alerts that `ottla generate` writes, tested with a real Prometheus: every query of every panel
-//! has a result, and no alert fires while nothing is wrong.
+//! Tests the dashboards and alerts from `ottla generate` against a real Prometheus: every panel query returns data, and
+//! no alert fires on a healthy node.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,23 +15,23 @@ use serde_json::Value as Json;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Parts of queries that have no result in this test, with the reason.
+/// Query fragments that return no data in this test, each with the reason.
 const EXCEPTIONS: &[(&str, &str)] = &[
-    ("kafka_server_fetcherlagmetrics_consumerlag", "a single node follows no leader"),
-    ("failedfetchrequests_total", "no read fails"),
+    ("kafka_server_fetcherlagmetrics_consumerlag", "a single node has no follower replicas"),
+    ("failedfetchrequests_total", "no fetch request fails"),
 ];
 
-/// Returns a program of the peer `prometheus`; `None` if it has not been fetched.
+/// Returns the path of a binary from the `prometheus` peer, or `None` if the peer has not been downloaded.
 pub(crate) fn program(test: &str, name: &str) -> Option<PathBuf> {
     let program = peers_folder().join("prometheus/usr/bin").join(name);
     if !program.is_file() {
-        note_skip(test, "prometheus", &format!("no {}", program.display()));
+        note_skip(test, "prometheus", &format!("{} does not exist", program.display()));
         return None;
     }
     Some(program)
 }
 
-/// A node, and a Prometheus that reads its metrics every second and has our rules.
+/// A node, and a Prometheus that scrapes it every second and has our alerting rules loaded.
 struct World {
     node: Node,
     prometheus: Process,
@@ -39,7 +39,7 @@ struct World {
 }
 
 impl World {
-    /// Returns `None` without Prometheus, and when Apache Kafka is tested.
+    /// Returns `None` if Prometheus is missing or the target is Apache Kafka.
     fn start(test: &str) -> Result<Option<Self>> {
         let (Some(program), Kind::Ottla) = (program(test, "prometheus"), Kind::target()) else {
             return Ok(None);
@@ -70,7 +70,7 @@ impl World {
         Ok(Some(world))
     }
 
-    /// Sends a request to Prometheus and returns the answer; its errors are errors here too.
+    /// Calls the Prometheus API and returns the response data. Fails if Prometheus reports an error.
     fn ask(&self, method: &str, path: &str, form: &str) -> Result<Json> {
         let body = http(&self.address, method, path, form)?;
         let json: Json = serde_json::from_str(&body).with_context(|| body.clone())?;
@@ -78,14 +78,14 @@ impl World {
         Ok(json["data"].clone())
     }
 
-    /// Whether a query has a result.
+    /// Returns whether a query has a non-empty result.
     fn finds(&self, query: &str) -> Result<bool> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let data = self.ask("POST", "/api/v1/query", &format!("query={encoded}"))?;
         Ok(data["result"].as_array().is_some_and(|series| !series.is_empty()))
     }
 
-    /// Returns the names of the current alerts, without those about the disk of this machine.
+    /// Returns the names of the active alerts, ignoring alerts about this machine's disk.
     fn alerts(&self) -> Result<Vec<String>> {
         let data = self.ask("GET", "/api/v1/alerts", "")?;
         let alerts = data["alerts"].as_array().context("no list of alerts")?;
@@ -93,7 +93,7 @@ impl World {
         Ok(names.filter(|name| !name.starts_with("OttlaDisk")).map(String::from).collect())
     }
 
-    /// Sends every kind of request that clients send, also some that are refused.
+    /// Sends each kind of client request, including some that are rejected.
     fn work(&self) -> Result<()> {
         let run =
             |arguments: &[&str], input: &str| ottla_at(self.node.bootstrap(), arguments, input);
@@ -102,7 +102,7 @@ impl World {
         run(&["produce", "orders"], &"some record\n".repeat(20))?;
         run(&["consume", "orders", "--group", "readers", "--from-beginning", "--count", "10"], "")?;
         for (topic, record) in [("narrow", "x".repeat(5_000)), ("compacted", "no key".to_owned())] {
-            ensure!(run(&["produce", topic], &record).is_err(), "{topic} took {record}");
+            ensure!(run(&["produce", topic], &record).is_err(), "{topic} accepted {record}");
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ fn generate(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the queries of all dashboards with their panels, as Grafana sends them with every variable set to all.
+/// Returns every dashboard query with its panel title, as Grafana would send it with every variable set to All.
 fn queries(node: &Node) -> Result<Vec<(String, String)>> {
     let folder = node.folder().join("dashboards");
     generate(&["grafana", "--dir", &folder.display().to_string()])?;
@@ -154,7 +154,7 @@ fn every_panel_finds_something() -> Result<()> {
         let create = ["topic", "create", topic, "--config", config];
         ottla_at(world.node.bootstrap(), &create, "")?;
     }
-    // A queue has a lag while it has a member.
+    // A share group reports lag only while it has a member.
     let links = world.node.folder();
     run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", LIMIT)?;
     let mut member = Command::new(links.join("kafka-console-share-consumer.sh"));
@@ -193,7 +193,7 @@ fn alerts_are_silent_until_a_node_is_gone() -> Result<()> {
     let test = "dashboards::alerts_are_silent_until_a_node_is_gone";
     let Some(mut world) = World::start(test)? else { return Ok(()) };
     let rules = world.node.folder().join("prometheus/rules.yml");
-    let promtool = program(test, "promtool").context("promtool is gone")?;
+    let promtool = program(test, "promtool").context("promtool is missing")?;
     let ran = run_bounded(Command::new(promtool).args(["check", "rules"]).arg(rules), "", LIMIT)?;
     ensure!(ran.code == Some(0), "{ran:?}");
     let are_evaluated = || -> Result<bool> {
@@ -204,7 +204,7 @@ fn alerts_are_silent_until_a_node_is_gone() -> Result<()> {
     };
     wait_until("all rules to be evaluated", LIMIT, || are_evaluated().unwrap_or(false))?;
     let early = world.alerts()?;
-    ensure!(early.is_empty(), "{early:?} although nothing is wrong");
+    ensure!(early.is_empty(), "alerts {early:?} fired on a healthy node");
     world.node.kill9()?;
     let noticed = || world.alerts().is_ok_and(|names| names == ["OttlaNodeDown"]);
     wait_until("OttlaNodeDown", LIMIT, noticed)

@@ -1,7 +1,7 @@
-//! Sends the same request bytes to Apache Kafka 4.3.1 and to Ottla, and compares the answers field by field.
+//! Sends the same request bytes to Apache Kafka 4.3.1 and to Ottla, and compares the responses field by field.
 //!
-//! `SCRIPTS` has the requests, in order; `allowed.txt` names every field that may differ, with the reason. A line
-//! there that matches no difference any more is a failure too.
+//! `SCRIPTS` lists the requests in order. `allowed.txt` lists every field that may differ, with the reason. An entry
+//! that no longer matches any difference also fails the test.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,14 +20,14 @@ const SCRIPTS: [(&str, &str); 6] = [
     ("texts.txt", include_str!("differential/texts.txt")),
 ];
 const ALLOWED: &str = include_str!("differential/allowed.txt");
-/// The longest that both may take until a group is in the same state.
+/// The timeout for a group to reach the same state on both brokers.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// A field that may differ.
 struct Allowed {
     api: &'static str,
     path: &'static str,
-    /// Clocks and counters of the machine, which may also be equal by chance.
+    /// Whether the values may also be equal by chance, as clocks and machine-specific counters can.
     by_chance: bool,
     used: bool,
 }
@@ -42,8 +42,8 @@ fn answers_are_kafkas() -> Result<()> {
         .with("group.streams.initial.rebalance.delay.ms", "0")
         .with("group.streams.num.standby.replicas", "1")
         .with("auto.create.topics.enable", "false")
-        // Retention begins at this time after each start, and the nodes start one after the other: records with old
-        // timestamps would be gone from one of them only.
+        // Retention first runs this long after startup. The nodes start one after the other, so with a short delay only
+        // one of them would have deleted the records with old timestamps.
         .with("log.initial.task.delay.ms", "3600000");
     let kafka = Node::start(Kind::Kafka, options.clone())?;
     let ottla = Node::start(Kind::target(), options)?;
@@ -80,7 +80,8 @@ fn answers_are_kafkas() -> Result<()> {
             }
             if step.differs.is_some() {
                 if different.is_empty() {
-                    let place = format!("{} is said to differ and does not", step.api);
+                    let place =
+                        format!("{} is marked `differs`, but the responses are equal", step.api);
                     found.entry((file, step.line, place)).or_default().push(version);
                 }
                 continue;
@@ -93,7 +94,7 @@ fn answers_are_kafkas() -> Result<()> {
             }
         }
     }
-    println!("{compared} answers compared");
+    println!("{compared} responses compared");
     let shown: Vec<String> = found
         .iter()
         .map(|((file, line, place), versions)| format!("{file}:{line} {versions:?} {place}"))
@@ -105,12 +106,13 @@ fn answers_are_kafkas() -> Result<()> {
         .map(|a| format!("{} {}", a.api, a.path))
         .collect();
     let all = std::env::var_os("OTTLA_SCRIPT").is_none() && Kind::target() == Kind::Ottla;
-    ensure!(idle.is_empty() || !all, "allowed but equal: {idle:?}");
+    ensure!(idle.is_empty() || !all, "unused entries in allowed.txt: {idle:?}");
     Ok(())
 }
 
-/// Whether the difference is a group's state. Kafka changes it after its answer, so an early request may see a state
-/// that does not last. A list of the groups in some state also differs while a session has ended on one side only.
+/// Returns whether a difference may be transient. Kafka updates a group's state after responding, so an early request
+/// may see an intermediate state. A group list filtered by state also differs while a session has expired on only one
+/// broker.
 fn in_passing(step: &Step, different: &[(String, String, String)]) -> bool {
     let lists = step.api.name() == "ListGroups";
     different.iter().any(|(path, ..)| path.ends_with("groupState") || lists && path == "groups.len")
@@ -126,7 +128,7 @@ fn steps() -> Result<Vec<(&'static str, Step)>> {
     Ok(all)
 }
 
-/// Returns the versions that Kafka offers, in which both are asked; Ottla may have newer ones.
+/// Returns the API versions that Kafka supports. Only these are sent to both brokers; Ottla may support newer ones.
 fn offered_versions(kafka: &mut Side, question: &str) -> Result<BTreeMap<i16, (i16, i16)>> {
     let steps = script::parse(question)?;
     let answer = kafka.execute(&steps[0], 0)?;
@@ -139,7 +141,8 @@ fn offered_versions(kafka: &mut Side, question: &str) -> Result<BTreeMap<i16, (i
     Ok(offered)
 }
 
-/// Parses lines `API PATH: REASON`; `*` matches anything, and a `~` in front says that both may be equal by chance.
+/// Parses `API PATH: REASON` lines. `*` matches anything, and a leading `~` means that the values may be equal by
+/// chance.
 fn parse_allowed() -> Result<Vec<Allowed>> {
     let lines = ALLOWED.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#'));
     lines

@@ -1,4 +1,4 @@
-//! Configs that kafka-clients' admin changes while records are written, and their effect from then on.
+//! Dynamic config changes through the kafka-clients admin client while records are produced, and their effect.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn produce(topic: &str, size: u32) -> Value {
     json!({"do": "produce", "topic": topic, "generate": {"count": 1, "size": size}, "config": {"max.request.size": "5000000"}})
 }
 
-/// Sends one record of this size; returns `taken`, or the name of the error.
+/// Sends one record of this size. Returns `taken` on success, otherwise the name of the error.
 fn outcome(setup: &mut Setup, topic: &str, size: u32) -> Option<String> {
     setup.driver.attempt(&produce(topic, size)).ok().map(|a| match a {
         Ok(_) => "taken".to_owned(),
@@ -36,7 +36,7 @@ fn the_largest_batch_changes_with_the_broker_and_the_topic() -> Result<()> {
     let taken = Some("taken".to_owned());
     assert_eq!(outcome(&mut setup, "sized", 5000), taken);
     for (kind, name, key, value, size, expected) in [
-        // The broker's own value overrides the cluster's default, and the topic's value overrides both.
+        // A per-broker value overrides the cluster-wide default, and the topic's value overrides both.
         ("BROKER", "", "message.max.bytes", "2000", 5000, &refused),
         ("BROKER", "1", "message.max.bytes", "8000", 5000, &taken),
         ("BROKER", "1", "message.max.bytes", "8000", 9000, &refused),
@@ -45,7 +45,7 @@ fn the_largest_batch_changes_with_the_broker_and_the_topic() -> Result<()> {
     ] {
         set(&mut setup, kind, name, key, value)?;
         let mut last = None;
-        wait_until("the new size", SETTLE, || {
+        wait_until("the new size limit", SETTLE, || {
             last = outcome(&mut setup, "sized", size);
             last == *expected
         })
@@ -57,7 +57,7 @@ fn the_largest_batch_changes_with_the_broker_and_the_topic() -> Result<()> {
 #[test]
 fn a_shorter_retention_takes_segments_away() -> Result<()> {
     ensure_java!();
-    // By default Kafka looks for old segments thirty seconds after its start.
+    // By default, Kafka runs its first retention check 30 seconds after startup.
     let options = NodeOptions::default()
         .with("log.retention.check.interval.ms", "500")
         .with("log.initial.task.delay.ms", "500")
@@ -79,16 +79,16 @@ fn a_shorter_retention_takes_segments_away() -> Result<()> {
         json!({"do": "listOffsets", "topic": "short", "partition": 0, "spec": "earliest"});
     assert_eq!(setup.call(earliest.clone())?["offset"], json!(0));
     set(&mut setup, "TOPIC", "short", "retention.ms", "1")?;
-    wait_until("old segments to go", SETTLE, || segments() == 1)
+    wait_until("old segments to be deleted", SETTLE, || segments() == 1)
         .with_context(|| format!("{} segments", segments()))?;
     // All records are older than a millisecond: the active segment is rolled and deleted too.
     let mut offset = Value::Null;
-    wait_until("a new start", SETTLE, || {
+    wait_until("the log start offset to advance", SETTLE, || {
         offset = setup.call(earliest.clone()).unwrap_or_default()["offset"].take();
         offset == json!(300)
     })
-    .with_context(|| format!("it starts at {offset}"))?;
-    // The next record gets the offset after the last one that was deleted.
+    .with_context(|| format!("the log start offset is {offset}"))?;
+    // The next record gets the offset after the last deleted one.
     let sent = setup.call(produce("short", 10))?;
     assert_eq!(sent[0]["offset"], json!(300));
     Ok(())
@@ -106,11 +106,13 @@ fn a_default_of_the_broker_reaches_topics_without_their_own() -> Result<()> {
     };
     assert_eq!(stamp(&mut setup)?, json!(1000));
     set(&mut setup, "BROKER", "", "log.message.timestamp.type", "LogAppendTime")?;
-    wait_until("the broker's clock", SETTLE, || {
+    wait_until("a LogAppendTime timestamp", SETTLE, || {
         stamp(&mut setup).is_ok_and(|s| s.as_i64() > Some(1_700_000_000_000))
     })?;
     set(&mut setup, "TOPIC", "stamped", "message.timestamp.type", "CreateTime")?;
-    wait_until("the producer's clock", SETTLE, || stamp(&mut setup).is_ok_and(|s| s == json!(1000)))
+    wait_until("a CreateTime timestamp", SETTLE, || {
+        stamp(&mut setup).is_ok_and(|s| s == json!(1000))
+    })
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Exactly-once delivery: transactions during faults, late requests, and applications that depend on transactions.
+//! Exactly-once delivery: transactions under faults, delayed requests, and applications that depend on transactions.
 
 mod bank;
 mod copy;
@@ -12,10 +12,10 @@ use std::time::Duration;
 use anyhow::Result;
 use ottla_testkit::Cluster;
 
-/// The longest that a wait may take.
+/// The timeout for every wait.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts three nodes with short timeouts for nodes that do not answer.
+/// Starts three nodes with short timeouts for detecting unresponsive nodes.
 fn three() -> Result<Cluster> {
     let overrides = [
         "min.insync.replicas=2",

@@ -1,5 +1,4 @@
-//! Foreign clients while the leaders of their partitions are killed: no record is lost or duplicated, and the order
-//! is kept.
+//! Third-party clients while their partition leaders are killed: no record is lost, duplicated or reordered.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,13 +13,13 @@ use serde_json::{Value, json};
 const TOPIC: &str = "kept";
 const PARTITIONS: u64 = 3;
 
-/// Number of leaders that are killed, one after the other.
+/// The number of leaders to kill, one after the other.
 const KILLS: u32 = 2;
 
-/// Number of new records that show that the clients continue.
+/// The number of new records that shows that the clients are making progress.
 const SOME: u64 = 200;
 
-/// The longest until the clients continue, on a loaded machine.
+/// The timeout for the clients to resume, allowing for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn three() -> Result<Cluster> {
@@ -48,11 +47,11 @@ fn wait_for_more(driver: &mut Driver) -> Result<()> {
     wait_until("more records", LIMIT, || seen(driver).is_ok_and(|seen| goal <= seen))
 }
 
-/// Kills leaders while a member of a group reads the records of a producer; returns the producer's final report.
+/// Kills leaders while a producer writes and a group member consumes. Returns the producer's final report.
 fn kill_leaders(cluster: &Cluster, driver: &mut Driver) -> Result<Value> {
     for _ in 0..KILLS {
         wait_for_more(driver)?;
-        let led = cluster.wait_in_sync(TOPIC)?[0].leader.context("a leader")?;
+        let led = cluster.wait_in_sync(TOPIC)?[0].leader.context("the partition has no leader")?;
         cluster.kill9(led)?;
         cluster.wait_other_leader(led % 3 + 1, TOPIC, led)?;
         wait_for_more(driver)?;
@@ -62,8 +61,14 @@ fn kill_leaders(cluster: &Cluster, driver: &mut Driver) -> Result<Value> {
     wait_for_more(driver)?;
     let load = driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let sent = load["acknowledged"].as_u64().with_context(|| load.to_string())?;
-    wait_until("everything to be read", LIMIT, || seen(driver).is_ok_and(|seen| sent <= seen))?;
-    ensure!(seen(driver)? == sent, "{} records were read of {load}", seen(driver)?);
+    wait_until("all records to be consumed", LIMIT, || {
+        seen(driver).is_ok_and(|seen| sent <= seen)
+    })?;
+    ensure!(
+        seen(driver)? == sent,
+        "consumed {} records, but the producer reported {load}",
+        seen(driver)?
+    );
     Ok(load)
 }
 
@@ -94,7 +99,8 @@ fn kafka_clients_go_on_over_the_death_of_leaders() -> Result<()> {
 fn librdkafka_goes_on_over_the_death_of_leaders() -> Result<()> {
     let fetched = peers_folder().join("python/fetched.lock");
     if !fetched.exists() {
-        let why = format!("no {}; fetch it with cargo xtask peers", fetched.display());
+        let why =
+            format!("{} does not exist; download it with cargo xtask peers", fetched.display());
         note_skip("confluent-kafka", "python", &why);
         return Ok(());
     }
@@ -112,15 +118,23 @@ fn librdkafka_goes_on_over_the_death_of_leaders() -> Result<()> {
     let partitions: Vec<u64> = (0..PARTITIONS).collect();
     let sent = load["acknowledged"].as_u64().unwrap_or_default();
     let all = cluster.ottla(&["consume", TOPIC, "--from-beginning", "--exit-at-end"], "")?;
-    ensure!(all.lines().count() as u64 == sent, "{} records of {load}", all.lines().count());
+    ensure!(
+        all.lines().count() as u64 == sent,
+        "found {} records, but the producer reported {load}",
+        all.lines().count()
+    );
     let consume = json!({"do": "consume", "topic": TOPIC, "partitions": partitions, "count": sent});
     let read = driver.call(&consume)?;
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
-    for record in read.as_array().context("a list")? {
+    for record in read.as_array().context("the result is not an array")? {
         let value = record["value"].as_str().and_then(|value| value.parse().ok());
-        let (partition, value) = (record["partition"].as_u64(), value.context("a number")?);
-        let before = last.insert(partition.context("a partition")?, value);
-        ensure!(before.is_none_or(|before| before < value), "{value} comes after {before:?}");
+        let (partition, value) =
+            (record["partition"].as_u64(), value.context("the value is not a number")?);
+        let before = last.insert(partition.context("the record has no partition")?, value);
+        ensure!(
+            before.is_none_or(|before| before < value),
+            "out of order: {value} after {before:?}"
+        );
     }
     cluster.stop()
 }

@@ -89,13 +89,16 @@ fn a_static_member_comes_back_without_a_rebalance() -> Result<()> {
     start_member(&mut setup, "b2", "g", "static", &config("two"))?;
     wait_until("the old assignment", SETTLE, || setup.assigned("b2") == kept)?;
     let after = setup.call(json!({"do": "member.state", "member": "a"}))?;
-    assert_eq!(before["assignments"], after["assignments"], "the other member was not disturbed");
+    assert_eq!(
+        before["assignments"], after["assignments"],
+        "the other member should not be rebalanced"
+    );
     let groups = setup.call(json!({"do": "describeConsumerGroups", "groups": ["g"]}))?;
     let members = groups["g"]["members"].as_array().cloned().unwrap_or_default();
     let mut instances: Vec<_> = members.iter().map(|m| m["instance"].clone()).collect();
     instances.sort_by_key(ToString::to_string);
     assert_eq!(instances, [json!("one"), json!("two")]);
-    // A member that still runs would join again.
+    // A member that is still running would rejoin.
     setup.call(json!({"do": "member.stop", "member": "b2"}))?;
     setup.call(
         json!({"do": "removeMembersFromConsumerGroup", "group": "g", "instances": ["two"]}),
@@ -116,8 +119,8 @@ fn a_dead_member_loses_its_partitions_after_its_session() -> Result<()> {
         state["assigned"].as_array().is_some_and(|a| a.len() == 2)
     })?;
     start_member(&mut setup, "a", "g", "dead", &config)?;
-    wait_until("a share", SETTLE, || setup.assigned("a").len() == 1)?;
-    // Kills the driver's whole virtual machine, so the member cannot leave the group.
+    wait_until("a partition to be assigned", SETTLE, || setup.assigned("a").len() == 1)?;
+    // Kill the driver's JVM, so that the member cannot leave the group.
     drop(other);
     setup.wait_for_balance(&["a"], 2)
 }
@@ -152,7 +155,7 @@ fn offsets_are_committed_read_changed_and_deleted() -> Result<()> {
         (&json!(4), &json!(10))
     );
     start_member(&mut setup, "b", "g", "offsets", &json!({}))?;
-    wait_until("six deliveries more", SETTLE, || {
+    wait_until("six more deliveries", SETTLE, || {
         seen(&mut setup, "g").is_ok_and(|s| s == (20, 26))
     })?;
     let refused = setup.driver.refused(&json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
@@ -223,7 +226,7 @@ fn a_group_survives_kills_of_the_broker_under_load() -> Result<()> {
         let after = committed(&mut setup)?;
         ensure!(
             before.iter().all(|(p, o)| after.get(p).is_some_and(|a| a >= o)),
-            "{before:?} was committed, {after:?} is left"
+            "committed offsets regressed from {before:?} to {after:?}"
         );
         setup.wait_for_balance(&members[..present], 6)?;
         let (records, _) = seen(&mut setup, "g")?;
@@ -245,7 +248,7 @@ fn a_group_survives_kills_of_the_broker_under_load() -> Result<()> {
         assert_eq!(state["error"], Value::Null);
     }
     let total: i64 = committed(&mut setup)?.values().sum();
-    assert_eq!(total, all, "the commits end where the partitions end");
+    assert_eq!(total, all, "the committed offsets should equal the log end offsets");
     Ok(())
 }
 

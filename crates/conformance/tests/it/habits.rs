@@ -1,5 +1,5 @@
-//! Behaviours that clients rely on and that simple brokers get wrong, one test for each. `table` checks that each
-//! behaviour in docs/compatibility.md has its test.
+//! Broker behaviours that clients rely on and that simple brokers get wrong, with one test each. `table` checks that
+//! every behaviour in docs/compatibility.md has a test.
 
 mod admin;
 mod connections;
@@ -15,10 +15,10 @@ use ottla_conformance::script::{self, Side};
 use ottla_testkit::{Kind, Node, NodeOptions};
 use serde_json::Value as Json;
 
-/// The longest that a wait may take.
+/// The timeout for every wait.
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// A node, and a connection that sends the lines of a script.
+/// A node, and a connection that sends script requests to it.
 struct World {
     node: Node,
     side: Side,
@@ -33,12 +33,12 @@ impl World {
         let node = Node::start(Kind::target(), options)?;
         let side = Side::connect(&node)?;
         let mut world = Self { node, side };
-        // A broker listens before it is registered with the controller.
+        // A broker accepts connections before it has registered with the controller.
         world.ask("Metadata 12 {\"topics\": []}\n  until controllerId = 1")?;
         Ok(world)
     }
 
-    /// Sends a request of a script, with its `keep` and `until`; the broker must not close the connection.
+    /// Sends a script request, applying its `keep` and `until` directives. Fails if the broker closes the connection.
     fn ask(&mut self, text: &str) -> Result<Json> {
         ask(&mut self.side, text)
     }
@@ -58,7 +58,7 @@ impl World {
         Ok(())
     }
 
-    /// Produces to partition 0; returns the partition's part of the answer.
+    /// Produces to partition 0 and returns the partition response.
     fn produce(&mut self, topic: &str, records: &str) -> Result<Json> {
         let answer = self.ask(&format!(
             r#"Produce 9 {{"acks": -1, "timeoutMs": 20000, "topicData": [{{"name": "{topic}", "partitionData": [{{"index": 0, "records": "{records}"}}]}}]}}"#
@@ -66,7 +66,7 @@ impl World {
         Ok(answer["responses"][0]["partitionResponses"][0].clone())
     }
 
-    /// Fetches from partition 0; `more` are further fields of the request.
+    /// Fetches from partition 0. `more` contains additional request fields.
     fn fetch(&mut self, topic: &str, offset: i64, more: &str) -> Result<Json> {
         let answer = self.ask(&format!(
             r#"Fetch 11 {{"maxWaitMs": 0, "minBytes": 1, "maxBytes": 10000000, {more} "topics": [{{"topic": "{topic}", "partitions": [{{"partition": 0, "fetchOffset": {offset}, "partitionMaxBytes": 10000000}}]}}]}}"#
@@ -84,7 +84,7 @@ fn ask(side: &mut Side, text: &str) -> Result<Json> {
     Ok(last)
 }
 
-/// The bytes that an answer shows in hexadecimal.
+/// Decodes a hex-encoded response field.
 fn bytes(json: &Json) -> Vec<u8> {
     ottla_testkit::codec::from_hex(json.as_str().unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Ottla and Apache Kafka take turns on the same directories after clean stops, without a conversion.
+//! Ottla and Apache Kafka take turns on the same log directories after clean shutdowns, without any conversion.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,7 @@ use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
 use serde_json::{Value, json};
 
-/// Runs the owners of the directories in order; each reads all records of the ones before it and writes more.
+/// Runs each broker in turn on the same directories. Each reads everything that its predecessors wrote and writes more.
 fn hand_over(owners: &[Kind]) -> Result<()> {
     let disks = Folder::new("disks")?;
     let dirs = ["a", "b", "c"].map(|name| disks.path().join(name).display().to_string());
@@ -32,12 +32,12 @@ fn hand_over(owners: &[Kind]) -> Result<()> {
     Ok(())
 }
 
-/// Number of records that a turn adds to the common topic.
+/// The number of records that each turn adds to the shared topic.
 const RECORDS: usize = 500;
 
 fn take_turn(node: &mut Node, owner: Kind, turn: usize, records: usize) -> Result<Driver> {
     node.start_as(owner)?;
-    // A new client, which has no state from the turn before.
+    // Use a new client, which has no state from the previous turn.
     let mut driver = Driver::start(node.bootstrap())?;
     if turn > 0 {
         everything_is_there(&mut driver, turn, records)?;
@@ -47,7 +47,8 @@ fn take_turn(node: &mut Node, owner: Kind, turn: usize, records: usize) -> Resul
     Ok(driver)
 }
 
-/// Each owner takes over a transactional id whose last transaction is still open, and leaves one open itself.
+/// Takes over a transactional id whose last transaction is still open, and leaves a transaction open for the next
+/// broker.
 fn transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -> Result<()> {
     if turn == 0 {
         let create =
@@ -84,11 +85,15 @@ fn transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -
     let (stable, end) = (latest(json!("read_committed"))?, latest(json!("read_uncommitted"))?);
     let open =
         end["offset"].as_u64().zip(stable["offset"].as_u64()).map(|(end, stable)| end - stable);
-    assert_eq!(open, Some(3), "the open transaction: {stable} of {end}");
+    assert_eq!(
+        open,
+        Some(3),
+        "the open transaction: last stable offset {stable}, end offset {end}"
+    );
     Ok(())
 }
 
-/// A topic that every owner writes to and compacts.
+/// A topic that every broker writes to and compacts.
 #[derive(Default)]
 struct Compacted {
     newest: BTreeMap<String, String>,
@@ -119,11 +124,11 @@ impl Compacted {
         }
         driver.call(&json!({"do": "produce", "topic": "compacted", "records": records}))?;
         let mut cleaned = None;
-        wait_until("a pass of the cleaner", Duration::from_secs(60), || {
+        wait_until("a cleaner pass", Duration::from_secs(60), || {
             cleaned = cleaner_offset(disks);
             cleaned > Some(self.cleaned)
         })?;
-        self.cleaned = cleaned.context("an offset")?;
+        self.cleaned = cleaned.context("no cleaner checkpoint")?;
         self.is_there(driver)
     }
 
@@ -135,12 +140,12 @@ impl Compacted {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let newest: BTreeMap<String, String> =
             seen.iter().map(|record| (text(&record["key"]), text(&record["value"]))).collect();
-        ensure!(newest == self.newest, "{} keys of {}", newest.len(), self.newest.len());
+        ensure!(newest == self.newest, "got {} keys, expected {}", newest.len(), self.newest.len());
         Ok(())
     }
 }
 
-/// Returns the cleaner's checkpoint, from the directory that has the partition.
+/// Returns the cleaner checkpoint from the log directory that hosts the partition.
 fn cleaner_offset(disks: &Path) -> Option<u64> {
     let lines = ["a", "b", "c"].map(|dir| {
         std::fs::read_to_string(disks.join(dir).join("cleaner-offset-checkpoint"))
@@ -154,7 +159,8 @@ fn cleaner_offset(disks: &Path) -> Option<u64> {
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Writes in each turn: a new topic with configs, records of every codec in an old one, offsets, a changed config.
+/// Writes one turn's data: a new topic with configs, records in every codec to an existing topic, committed offsets and
+/// a config change.
 fn write_more(driver: &mut Driver, turn: usize) -> Result<()> {
     let configs =
         json!({"retention.ms": format!("{}", 1_000_000_000 + turn), "segment.bytes": "1048576"});
@@ -235,8 +241,8 @@ fn kafka_writes_ottla_takes_over_and_hands_back() -> Result<()> {
     hand_over(&[Kind::Kafka, Kind::target(), Kind::Kafka])
 }
 
-/// After a kill, acknowledged records of many partitions may be in Ottla's journal alone: Kafka refuses to start
-/// until Ottla has recovered them, and then has all records.
+/// After a kill, acknowledged records of many partitions may exist only in Ottla's journal. Kafka refuses to start
+/// until Ottla has recovered them, and then serves all records.
 #[test]
 fn after_a_kill_kafka_waits_for_ottla() -> Result<()> {
     ensure_java!();
@@ -250,19 +256,20 @@ fn after_a_kill_kafka_waits_for_ottla() -> Result<()> {
     driver.call(&json!({"do": "createTopics", "topic": "many", "partitions": 30, "factor": 1}))?;
     let journal = node.data().join("ottla-journal");
     let mut records = 0;
-    wait_until("partitions to share a sync", Duration::from_secs(60), || {
+    wait_until("a group commit to create the journal", Duration::from_secs(60), || {
         let generate = json!({"count": 300, "size": 100, "partitions": 30});
         let sent = driver.call(&json!({"do": "produce", "topic": "many", "generate": generate}));
         records += if sent.is_ok() { 300 } else { 0 };
         journal.exists()
     })?;
     node.kill9()?;
-    let refused = format!("{:#}", node.start_as(Kind::Kafka).err().context("Kafka started")?);
+    let refused =
+        format!("{:#}", node.start_as(Kind::Kafka).err().context("Kafka started unexpectedly")?);
     let said = format!("{refused}\n{}", node.tail());
     ensure!(said.contains("ottla-journal"), "{said}");
     node.start_as(Kind::Ottla)?;
     node.stop()?;
-    ensure!(!journal.exists(), "an orderly stop leaves Kafka's files");
+    ensure!(!journal.exists(), "a clean shutdown should remove the journal");
     node.start_as(Kind::Kafka)?;
     let mut driver = Driver::start(node.bootstrap())?;
     let seen = driver

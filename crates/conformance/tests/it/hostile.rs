@@ -1,8 +1,8 @@
-//! Frames from a mutation fuzzer over the socket, and connections that make no progress: no crash, bounded memory,
-//! and a well-behaved client is served.
+//! Sends mutation-fuzzed frames over the socket and opens connections that make no progress. The broker must not crash,
+//! must keep its memory bounded, and must keep serving a well-behaved client.
 //!
 //! `cargo xtask fuzz` sends 100,000 frames.
-#![allow(clippy::indexing_slicing, reason = "positions are drawn below the length")]
+#![allow(clippy::indexing_slicing, reason = "random indexes are always below the length")]
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use ottla_protocol::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use ottla_testkit::wire::Shape;
 use ottla_testkit::{Kind, Node, NodeOptions, Random, Replay, seed};
 
-/// The most that these frames may add to resident memory.
+/// The maximum growth in resident memory that these frames may cause.
 const GROWTH_MAX: u64 = 64 << 20;
 
-/// Time to wait for an answer; longer polls are cut off.
+/// How long to wait for a response. Longer polls are abandoned.
 const ANSWER: Duration = Duration::from_millis(20);
 
-/// Requests whose purpose is to take the node out of service.
+/// Requests that would take the node out of service by design.
 const FATAL: [ApiKey; 4] = [
     ApiKey::UnregisterBroker,
     ApiKey::UpdateFeatures,
@@ -31,7 +31,7 @@ const TABLE: &str = include_str!("../../../protocol/schemas/rpc.schema");
 #[test]
 fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
     if Kind::target() == Kind::Kafka {
-        // The heap of a JVM does not show growth, and Kafka's robustness is not tested here.
+        // A JVM's heap hides memory growth, and Kafka's robustness is not under test.
         return Ok(());
     }
     let frames = repeat("OTTLA_FRAMES", 5000);
@@ -42,7 +42,7 @@ fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
     let mut node = Node::start(Kind::Ottla, NodeOptions::default())?;
     let mut honest = Honest::start(&node)?;
     let messages = offered(&mut honest.client)?;
-    // Ordinary requests come first, so that only the growth by hostile frames is measured.
+    // Warm up with ordinary requests, so that only growth caused by hostile frames is measured.
     for turn in 0..50 {
         honest.work(turn)?;
     }
@@ -55,13 +55,14 @@ fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
         for _ in 0..together {
             bytes.extend(hostile_frame(&messages, &mut random)?);
         }
-        let client = RawClient::connect(node.bootstrap()).context("it accepts no more")?;
+        let client = RawClient::connect(node.bootstrap())
+            .context("the broker no longer accepts connections")?;
         answered += client.blurt(&bytes, ANSWER);
         sent += u32::try_from(together)?;
         if random.once_in(50) {
             ensure!(
                 node.process()?.ended().is_none(),
-                "it ended after {sent} frames\n{}",
+                "the broker exited after {sent} frames\n{}",
                 node.tail()
             );
             honest.work(turn).with_context(|| format!("after {sent} frames\n{}", node.tail()))?;
@@ -71,20 +72,23 @@ fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
     honest.work(turn).with_context(|| node.tail())?;
     let after = node.usage()?.resident;
     println!(
-        "{sent} frames, {answered} answers: resident {} KiB before, {} KiB after",
+        "{sent} frames, {answered} responses: resident {} KiB before, {} KiB after",
         before >> 10,
         after >> 10
     );
-    // If nearly every frame were refused at once, only the first checks would be tested.
-    ensure!(answered > sent / 10, "only {answered} of {sent} frames were answered");
-    ensure!(after.saturating_sub(before) <= GROWTH_MAX, "it grew from {before} to {after} bytes");
+    // If nearly every frame were rejected immediately, only the first validation steps would be tested.
+    ensure!(answered > sent / 10, "only {answered} of {sent} frames got a response");
+    ensure!(
+        after.saturating_sub(before) <= GROWTH_MAX,
+        "resident memory grew from {before} to {after} bytes"
+    );
     let output = node.process()?.output();
     ensure!(!output.contains("panicked"), "{}", node.tail());
     node.stop()?;
     Ok(())
 }
 
-/// Opens a thousand connections of each kind, whose requests exceed the memory limit for requests.
+/// Opens a thousand connections of each kind, whose requests together exceed the request memory limit.
 #[test]
 fn connections_that_never_get_on_cost_little_and_stop_nobody() -> Result<()> {
     if Kind::target() == Kind::Kafka {
@@ -107,14 +111,17 @@ fn connections_that_never_get_on_cost_little_and_stop_nobody() -> Result<()> {
     let mut late = Honest { client: RawClient::connect(node.bootstrap())? };
     late.work(51).with_context(|| node.tail())?;
     let after = node.usage()?.resident;
-    ensure!(after.saturating_sub(before) <= GROWTH_MAX, "it grew from {before} to {after} bytes");
+    ensure!(
+        after.saturating_sub(before) <= GROWTH_MAX,
+        "resident memory grew from {before} to {after} bytes"
+    );
     drop((stalled, half_open));
     honest.work(52)?;
     node.stop()?;
     Ok(())
 }
 
-/// Returns the requests that the broker offers: it refuses others without decoding them.
+/// Returns the request types that the broker supports. It rejects all others without decoding them.
 fn offered(client: &mut RawClient) -> Result<Vec<ottla_schema::Message>> {
     let request = ApiVersionsRequest::default();
     let answer: ApiVersionsResponse = client.call(ApiKey::ApiVersions, 0, &request)?;
@@ -125,10 +132,10 @@ fn offered(client: &mut RawClient) -> Result<Vec<ottla_schema::Message>> {
     Ok(messages)
 }
 
-/// Makes a valid request with some damage, or random bytes.
+/// Generates a valid request with a few random mutations, or random bytes.
 fn hostile_frame(requests: &[ottla_schema::Message], random: &mut Random) -> Result<Vec<u8>> {
     let message = random.choose(requests);
-    let api = message.key.and_then(ApiKey::from_key).context("a request without a key")?;
+    let api = message.key.and_then(ApiKey::from_key).context("the request has no API key")?;
     if random.once_in(30) || FATAL.contains(&api) {
         let len = random.index(300);
         return Ok(random.bytes(len));
@@ -155,9 +162,9 @@ fn damage(frame: &mut Vec<u8>, random: &mut Random) {
         2 => frame.truncate(at),
         3 => drop(frame.splice(at..at, [0xff; 4])),
         4 => drop(frame.drain(at..(at + 4).min(frame.len()))),
-        // Changes the length, the API key or the version.
+        // Change the length, the API key or the version.
         5 => frame[at.min(7)] = *random.choose(&[0, 1, 0x7f, 0xff]),
-        // Sets a count that no frame can hold.
+        // Set a count that no frame can hold.
         _ => drop(frame.splice(at..(at + 4).min(frame.len()), [0x7f, 0xff, 0xff, 0xff])),
     }
 }

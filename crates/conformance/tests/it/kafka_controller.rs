@@ -1,4 +1,4 @@
-//! Storage faults of two Ottla brokers under Apache Kafka's controller, which elects by other rules than Ottla's.
+//! Storage faults on two Ottla brokers under Apache Kafka's controller, whose election rules differ from Ottla's.
 #![allow(clippy::print_stderr, reason = "reports a skipped test")]
 
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const RECORDS: &str = "one\ntwo\n";
 
 struct Mixed {
-    // Fields are dropped in this order: the brokers have files on the disks.
+    // Fields are dropped in declaration order. The brokers come first because they hold files on the disks.
     brokers: Vec<Node>,
     controller: Node,
     disks: Vec<SmallDisk>,
@@ -184,7 +184,7 @@ fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     std::fs::remove_dir_all(mixed.log_dirs[0].join("t-0"))?;
     mixed.brokers[0].restart()?;
     wait_until("an election", LIMIT, || {
-        // It fails for the first partition.
+        // The election fails for the first partition.
         drop(mixed.ottla("partition elect --unclean t --yes", ""));
         mixed.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
@@ -194,7 +194,7 @@ fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     mixed.check_records()
 }
 
-/// The steps of docs/runbook/OttlaPartitionsOffline.md.
+/// Follows the steps in docs/runbook/OttlaPartitionsOffline.md.
 #[test]
 fn the_operator_can_keep_one_of_several_short_logs() -> Result<()> {
     ensure_java!();
@@ -224,7 +224,7 @@ fn the_operator_can_keep_one_of_several_short_logs() -> Result<()> {
     mixed.check_records()
 }
 
-/// Each broker hands its partitions to the other before it learns that the other's disk is full too.
+/// Each broker hands its partitions over to the other before it learns that the other's disk is full too.
 #[test]
 fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     ensure_java!();
@@ -242,7 +242,10 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     let large = "x".repeat(900_000);
     for partition in 0..2 {
         let produce = format!("--timeout 1 produce t --partition {partition} --acks 1");
-        ensure!(mixed.ottla(&produce, &large).is_err(), "partition {partition} had space");
+        ensure!(
+            mixed.ottla(&produce, &large).is_err(),
+            "the write to partition {partition} succeeded on a full disk"
+        );
     }
     (0..2).try_for_each(|broker| mixed.await_log(broker, "No space left on device"))?;
     mixed.controller.process()?.signal(Signal::CONT)?;

@@ -1,4 +1,4 @@
-//! kcat with the librdkafka that Debian ships, called as its users do. Shell scripts depend on these command lines.
+//! kcat with the librdkafka that Debian ships, invoked the usual way. Shell scripts depend on these command lines.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,12 +11,12 @@ use serde_json::{Value as Json, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Returns a command with the arguments that all calls share; `None` if kcat has not been fetched.
+/// Returns a kcat command with the common arguments, or `None` if kcat has not been downloaded.
 fn kcat(test: &str, node: &Node) -> Option<Command> {
     let folder = peers_folder().join("kcat");
     let program = folder.join("usr/bin/kcat");
     if !program.is_file() {
-        note_skip(test, "kcat", &format!("no {}", program.display()));
+        note_skip(test, "kcat", &format!("{} does not exist", program.display()));
         return None;
     }
     let mut command = Command::new(program);
@@ -33,14 +33,14 @@ struct World {
 }
 
 impl World {
-    /// Returns `None` without kcat.
+    /// Returns `None` if kcat is missing.
     fn start(test: &'static str) -> Result<Option<Self>> {
         let node = Node::start_target(NodeOptions::default())?;
         Ok(kcat(test, &node).map(|_| Self { node, test }))
     }
 
     fn command(&self, words: &str) -> Result<Command> {
-        let mut command = kcat(self.test, &self.node).context("kcat is gone")?;
+        let mut command = kcat(self.test, &self.node).context("kcat is missing")?;
         command.args(words.split_whitespace());
         Ok(command)
     }
@@ -61,13 +61,14 @@ fn metadata_as_json() -> Result<()> {
     let brokers: Vec<Json> = (1..).zip(world.node.brokers()).map(broker).collect();
     ensure!(listed["brokers"] == json!(brokers), "{listed}");
     let topics = listed["topics"].as_array().cloned().unwrap_or_default();
-    let made = topics.iter().find(|topic| topic["topic"] == "made").context("the topic")?;
+    let made =
+        topics.iter().find(|topic| topic["topic"] == "made").context("the topic is not listed")?;
     ensure!(made["partitions"][0]["leader"].as_u64() > Some(0), "{listed}");
     Ok(())
 }
 
-/// Records come back unchanged, and are compressed on disk: this librdkafka sends them uncompressed if the broker
-/// seems not to support the codec.
+/// Records round-trip unchanged and are compressed on disk. This librdkafka sends them uncompressed if the broker
+/// appears not to support the codec.
 #[test]
 fn records_with_each_codec() -> Result<()> {
     let Some(world) = World::start("kcat::records_with_each_codec")? else { return Ok(()) };
@@ -124,7 +125,7 @@ fn a_group_reads_on_after_a_kill() -> Result<()> {
     };
     let numbers = |from: u32| (from..from + 500).map(|n| format!("n{n}\n")).collect::<String>();
     world.run("-P -t t -X acks=all", &numbers(0))?;
-    // -E: without it, kcat ends when its only broker is down.
+    // Without -E, kcat exits when its only broker is down.
     let mut command = world.command("-E -u -X auto.offset.reset=earliest -G group t")?;
     let log = world.node.folder().join("member");
     let mut member = Process::start(&mut command, &log)?;

@@ -1,5 +1,5 @@
-//! GSSAPI with a real key distribution centre: Kafka's client and Ottla's, each at Kafka and at Ottla.
-#![allow(clippy::disallowed_methods, reason = "it writes the files that the tools read")]
+//! GSSAPI with a real KDC: Kafka's client and Ottla's, each against Kafka and against Ottla.
+#![allow(clippy::disallowed_methods, reason = "the test writes the files that the tools read")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,18 +18,18 @@ const LIMIT: Duration = Duration::from_secs(60);
 const REALM: &str = "OTTLA.TEST";
 const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true";
 
-/// A realm of its own, with the keys of the service `kafka/localhost` and of two users.
+/// A private Kerberos realm with keytabs for the service `kafka/localhost` and two users.
 struct Realm {
     folder: PathBuf,
     _centre: Process,
 }
 
 impl Realm {
-    /// `None` if the programs have not been fetched.
+    /// Returns `None` if the Kerberos binaries have not been downloaded.
     fn start(test: &str, folder: &Path) -> Result<Option<Self>> {
         let programs = peers_folder().join("kerberos/usr/sbin");
         if !programs.join("krb5kdc").is_file() {
-            note_skip(test, "kerberos", &format!("no {}", programs.display()));
+            note_skip(test, "kerberos", &format!("{} does not exist", programs.display()));
             return Ok(None);
         }
         fs::create_dir_all(folder)?;
@@ -68,24 +68,24 @@ impl Realm {
             run("kadmin.local", &["-r", REALM, "-q", &format!("addprinc -randkey {user}")])?;
             let keep = format!("ktadd -k {} {user}", file.display());
             run("kadmin.local", &["-r", REALM, "-q", &keep])?;
-            ensure!(file.is_file(), "no keys of {user}");
+            ensure!(file.is_file(), "no keytab for {user}");
         }
-        // The keys of this user are old.
+        // Change this user's keys, which makes the keytab stale.
         run("kadmin.local", &["-r", REALM, "-q", "change_password -randkey eve"])?;
         let mut centre = Process::start(command("krb5kdc")?.arg("-n"), &folder.join("centre.log"))?;
-        wait_until("the key distribution centre to listen", LIMIT, || {
+        wait_until("the KDC to listen", LIMIT, || {
             centre.ended().is_some() || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         })?;
         ensure!(centre.ended().is_none(), "{}", centre.tail());
         Ok(Some(Self { folder: folder.to_path_buf(), _centre: centre }))
     }
 
-    /// The flag with which Java finds the realm.
+    /// Returns the JVM flag that points to the realm's `krb5.conf`.
     fn flag(&self) -> String {
         format!("-Djava.security.krb5.conf={}", self.folder.join("krb5.conf").display())
     }
 
-    /// Settings of a client with the keys of this user.
+    /// Writes a client config that uses this user's keytab, and returns its path.
     fn client(&self, user: &str) -> Result<String> {
         let path = self.folder.join(format!("{user}.properties"));
         let keytab = keytab(&self.folder, user);
@@ -103,7 +103,7 @@ fn keytab(folder: &Path, user: &str) -> PathBuf {
     folder.join(format!("{}.keytab", user.replace('/', "-")))
 }
 
-/// The folder of the fetched libraries, whose name depends on the processor.
+/// Returns the directory of the downloaded libraries, whose name depends on the CPU architecture.
 fn libraries() -> Result<PathBuf> {
     let all = peers_folder().join("kerberos/usr/lib");
     let found = fs::read_dir(&all)?.filter_map(|entry| Some(entry.ok()?.path()));
@@ -113,9 +113,9 @@ fn libraries() -> Result<PathBuf> {
 
 fn environment(folder: &Path) -> Result<Vec<(String, String)>> {
     let text = |path: PathBuf| path.display().to_string();
-    // Some of the packages have their libraries in /lib, and others in /usr/lib.
+    // Some packages install their libraries in /lib, others in /usr/lib.
     let (own, name) = (libraries()?, libraries()?);
-    let name = name.file_name().context("a folder")?;
+    let name = name.file_name().context("the library directory has no name")?;
     let other = peers_folder().join("kerberos/lib").join(name);
     Ok(vec![
         ("LD_LIBRARY_PATH".into(), format!("{}:{}", text(own), text(other))),
@@ -124,7 +124,7 @@ fn environment(folder: &Path) -> Result<Vec<(String, String)>> {
     ])
 }
 
-/// A node where only `ada` may do something, and the address at which it wants tickets.
+/// Starts a node on which `ada` is the only authorized user. Returns it with the address of its GSSAPI listener.
 fn start(kind: Kind, realm: &Realm) -> Result<(Node, String)> {
     let keytab = keytab(&realm.folder, "kafka/localhost");
     let module = format!(
@@ -170,7 +170,7 @@ fn create(realm: &Realm, with: Kind, address: &str, user: &str, topic: &str) -> 
     run_bounded(&mut command, "", LIMIT)
 }
 
-/// Starts itself again with an environment that names a realm, which the library reads.
+/// Re-executes itself with environment variables that point the GSSAPI library to the realm.
 #[test]
 fn one_program_has_several_users() -> Result<()> {
     let test = "kerberos::one_program_has_several_users";
@@ -202,13 +202,13 @@ fn tickets_open_the_door_in_all_combinations() -> Result<()> {
     for server in [Kind::Ottla, Kind::Kafka] {
         let (node, address) = start(server, &realm)?;
         for client in [Kind::Ottla, Kind::Kafka] {
-            let pair = format!("{client:?} at {server:?}");
+            let pair = format!("{client:?} client against {server:?}");
             let ran = create(&realm, client, &address, "ada", &format!("{client:?}"))?;
             ensure!(ran.code == Some(0), "{pair}: {}{}\n{}", ran.stdout, ran.stderr, node.tail());
             let ran = create(&realm, client, &address, "eve", "other")?;
             let said = format!("{}{}", ran.stdout, ran.stderr);
             ensure!(ran.code != Some(0) && !said.contains("Created"), "{pair}: {said}");
-            println!("{pair} with old keys: {said}");
+            println!("{pair} with a stale keytab: {said}");
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! Hostile clients against the limits of a node: it serves a well-behaved client meanwhile, its memory stays bounded,
-//! and its log has one useful line for each of them.
+//! Hostile clients against a node's limits. The node keeps serving a well-behaved client, its memory stays bounded, and
+//! it logs one useful line per offender.
 //!
-//! No test here measures time: requests that must not be delayed are sent while a delay would block them.
+//! No test here measures time. Instead, requests that must not be delayed are sent while a delay would block them.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,11 +13,11 @@ use ottla_protocol::incremental_alter_configs_request::{AlterConfigsResource, Al
 use ottla_protocol::{ApiKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use ottla_testkit::{Kind, Node, NodeOptions};
 
-/// What hostile clients may add to resident memory, in addition to the budget for requests.
+/// How much resident memory hostile clients may add on top of the request memory budget.
 const SLACK: u64 = 48 << 20;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A node, a well-behaved client, and the node's resident memory with that client alone.
+/// A node, a well-behaved client, and the node's baseline resident memory with only that client.
 struct World {
     node: Node,
     honest: Honest,
@@ -37,7 +37,7 @@ impl World {
         Ok(world)
     }
 
-    /// Checks that the well-behaved client can write and read.
+    /// Checks that the well-behaved client can produce and fetch.
     fn serves(&mut self) -> Result<()> {
         self.turn += 1;
         self.honest.work(self.turn).with_context(|| self.node.tail())
@@ -53,11 +53,14 @@ impl World {
         Ok(self.node.usage()?.resident.saturating_sub(self.before))
     }
 
-    /// Checks that resident memory has grown by at most `growth_max` bytes, and that the node stops cleanly.
+    /// Checks that resident memory has grown by at most `growth_max` bytes, and that the node shuts down cleanly.
     fn ends_within(mut self, growth_max: u64) -> Result<()> {
         self.serves()?;
         let growth = self.growth()?;
-        ensure!(growth <= growth_max, "it grew by {growth} bytes, at most {growth_max} are right");
+        ensure!(
+            growth <= growth_max,
+            "resident memory grew by {growth} bytes, but the limit is {growth_max}"
+        );
         let output = self.node.process()?.output();
         ensure!(!output.contains("panicked"), "{}", self.node.tail());
         self.node.stop().map(drop)
@@ -69,7 +72,7 @@ impl World {
             config_operation: 0,
             value: Some((*value).into()),
         });
-        // An empty name: the default of all brokers.
+        // An empty name selects the cluster-wide default.
         let resource = AlterConfigsResource {
             resource_type: 4,
             resource_name: "".into(),
@@ -81,13 +84,13 @@ impl World {
         };
         let answer: IncrementalAlterConfigsResponse =
             self.honest.client.call(ApiKey::IncrementalAlterConfigs, 1, &request)?;
-        let of_all = answer.responses.first().context("no answer")?;
+        let of_all = answer.responses.first().context("the response is empty")?;
         ensure!(of_all.error_code == 0, "{:?}", of_all.error_message);
         Ok(())
     }
 }
 
-/// A request that is allowed at any time and has a short answer.
+/// Returns a request that is allowed at any time and has a small response.
 fn api_versions() -> Result<Vec<u8>> {
     frame(ApiKey::ApiVersions, 0, 1, &[])
 }
@@ -128,7 +131,7 @@ fn requests_that_arrive_byte_by_byte_hold_nobody_up() -> Result<()> {
         world.serves()?;
     }
     for stream in &mut slow {
-        ensure!(is_answered(stream)?, "a slow request has no answer");
+        ensure!(is_answered(stream)?, "a slow request got no response");
     }
     world.ends_within(SLACK)
 }
@@ -137,7 +140,7 @@ fn requests_that_arrive_byte_by_byte_hold_nobody_up() -> Result<()> {
 fn half_frames_of_thousands_of_connections_cost_little() -> Result<()> {
     let mut world = World::start(NodeOptions::default())?;
     let request = api_versions()?;
-    let half = request.get(..9).context("a short frame")?;
+    let half = request.get(..9).context("the frame is too short")?;
     let mut open = Vec::new();
     for turn in 0..3000 {
         let mut stream = world.connect()?;
@@ -171,7 +174,7 @@ fn giant_lengths_cost_what_has_arrived_and_not_more_than_the_budget() -> Result<
             world.serves()?;
         }
     }
-    // Then each client sends as much of its frame as the node reads: together that would be ten times the budget.
+    // Then each client sends as much of its frame as the node reads. In total, that would be ten times the budget.
     let part = vec![0; 320 << 10];
     for (turn, stream) in open.iter_mut().enumerate() {
         push(stream, &part)?;
@@ -199,10 +202,10 @@ fn clients_that_never_read_their_answers_are_not_read_either() -> Result<()> {
         }
         world.serves()?;
     }
-    // The node has stopped reading from them: further requests stay in their sockets.
+    // The node has stopped reading from these clients, so further requests stay in the socket buffers.
     let stuck = |stream: &mut TcpStream| push(stream, &requests).is_ok();
-    ensure!(deaf.iter_mut().all(stuck), "one was closed");
-    println!("50 deaf clients: {} KiB", world.growth()? >> 10);
+    ensure!(deaf.iter_mut().all(stuck), "the node closed a connection");
+    println!("50 non-reading clients: {} KiB", world.growth()? >> 10);
     ensure!(world.growth()? <= SLACK, "{} bytes", world.growth()?);
     drop(deaf);
     world.ends_within(SLACK)
@@ -216,7 +219,7 @@ fn a_malformed_request_is_one_line_in_the_log() -> Result<()> {
         &0_i32.to_be_bytes(),
         &(-1_i32).to_be_bytes(),
         &i32::MAX.to_be_bytes(),
-        // An unknown API; a Metadata request that ends within its topics.
+        // An unknown API key, and a Metadata request that is truncated within its topics.
         &[0, 0, 0, 10, 0x7f, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
         &[0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0x7f, 0xff, 0xff, 0xff],
     ];
@@ -224,7 +227,7 @@ fn a_malformed_request_is_one_line_in_the_log() -> Result<()> {
         for _ in 0..EACH {
             let mut stream = world.connect()?;
             stream.write_all(bytes)?;
-            ensure!(!is_answered(&mut stream)?, "{bytes:?} is answered");
+            ensure!(!is_answered(&mut stream)?, "{bytes:?} got a response");
         }
         world.serves()?;
     }
@@ -243,25 +246,25 @@ fn a_flood_of_connections_waits_until_others_close() -> Result<()> {
         stream.write_all(&request)?;
     }
     world.serves()?;
-    // The well-behaved client has one connection; the others are served in the order in which they connected.
+    // The well-behaved client uses one connection. The others are served in the order in which they connected.
     for (at, stream) in open.iter_mut().enumerate().take(19) {
         ensure!(is_answered(stream)?, "connection {at}");
     }
-    let next = open.get_mut(19).context("20 connections")?;
+    let next = open.get_mut(19).context("fewer than 20 connections")?;
     next.set_read_timeout(Some(Duration::from_millis(20)))?;
-    ensure!(is_answered(next).is_err(), "one more than 20 connections is served");
+    ensure!(is_answered(next).is_err(), "the node served more than 20 connections");
     next.set_read_timeout(Some(LIMIT))?;
     for stream in open.drain(..19).collect::<Vec<_>>() {
         drop(stream);
         world.serves()?;
     }
     for (at, stream) in open.iter_mut().enumerate().take(19) {
-        ensure!(is_answered(stream)?, "connection {at} of those that waited");
+        ensure!(is_answered(stream)?, "waiting connection {at}");
     }
-    // A larger limit takes effect at once.
+    // A higher limit takes effect immediately.
     world.set(&[("max.connections", "200")])?;
     for stream in open.iter_mut().skip(19) {
-        ensure!(is_answered(stream)?, "the limit is larger now");
+        ensure!(is_answered(stream)?, "a connection was not served after the limit was raised");
     }
     world.ends_within(SLACK)
 }
@@ -284,16 +287,16 @@ fn an_address_has_its_share_and_no_more() -> Result<()> {
         Ok((open, refused))
     };
     let (open, refused) = served(&world, 10)?;
-    ensure!((open.len(), refused) == (4, 6), "{} open, {refused} refused", open.len());
+    ensure!((open.len(), refused) == (4, 6), "{} open, {refused} rejected", open.len());
     world.serves()?;
     world.set(&[("max.connections.per.ip.overrides", "127.0.0.1:8")])?;
     let (more, refused) = served(&world, 4)?;
-    ensure!((more.len(), refused) == (3, 1), "{} more, {refused} refused", more.len());
-    // A smaller limit closes no open connection.
+    ensure!((more.len(), refused) == (3, 1), "{} more, {refused} rejected", more.len());
+    // Lowering the limit does not close open connections.
     world.set(&[("max.connections.per.ip.overrides", "")])?;
     for mut stream in open.into_iter().chain(more) {
         stream.write_all(&request)?;
-        ensure!(is_answered(&mut stream)?, "one was closed");
+        ensure!(is_answered(&mut stream)?, "the node closed an open connection");
     }
     world.ends_within(SLACK)
 }
@@ -307,14 +310,17 @@ fn a_listener_has_limits_of_its_own_that_take_effect_at_once() -> Result<()> {
     for stream in &mut open {
         stream.write_all(&request)?;
     }
-    let mut last = open.pop().context("three connections")?;
-    ensure!(open.iter_mut().all(|stream| is_answered(stream).unwrap_or(false)), "two have a place");
+    let mut last = open.pop().context("no connections")?;
+    ensure!(
+        open.iter_mut().all(|stream| is_answered(stream).unwrap_or(false)),
+        "the first two connections should be served"
+    );
     last.set_read_timeout(Some(Duration::from_millis(20)))?;
-    ensure!(is_answered(&mut last).is_err(), "the fourth connection is served");
+    ensure!(is_answered(&mut last).is_err(), "the fourth connection was served despite the limit");
     last.set_read_timeout(Some(LIMIT))?;
     world.set(&[(name, "4")])?;
-    ensure!(is_answered(&mut last)?, "there is a place now");
-    // A smaller limit for all listeners closes the connections that were idle longest, as in Kafka.
+    ensure!(is_answered(&mut last)?, "the connection was not served after the limit was raised");
+    // As in Kafka, lowering the broker-wide limit closes the least recently used connections.
     world.set(&[("max.connections", "2")])?;
     let closed = |stream: &mut TcpStream| -> Result<bool> {
         let mut rest = Vec::new();
@@ -323,7 +329,7 @@ fn a_listener_has_limits_of_its_own_that_take_effect_at_once() -> Result<()> {
     };
     ensure!(
         open.iter_mut().all(|stream| closed(stream).unwrap_or(false)),
-        "they were quiet longest"
+        "the least recently used connections should be closed"
     );
     world.ends_within(SLACK)
 }
@@ -338,27 +344,28 @@ fn new_connections_come_at_a_rate() -> Result<()> {
         stream.write_all(&request)?;
         stream.set_read_timeout(Some(Duration::from_millis(20)))?;
     }
-    // Kafka's rate has a window of ten seconds, so the first connections come at once; then it is one a second.
+    // Kafka measures the rate over a ten-second window, so the first connections are accepted immediately, and then one
+    // per second.
     let held_up = open.iter_mut().position(|stream| !is_answered(stream).unwrap_or(false));
-    let at_once = held_up.context("none had to wait")?;
-    ensure!((5..35).contains(&at_once), "{at_once} came at once");
+    let at_once = held_up.context("no connection was throttled")?;
+    ensure!((5..35).contains(&at_once), "{at_once} connections were accepted without throttling");
     world.serves()?;
     world.set(&[("max.connection.creation.rate", "1000000")])?;
     for stream in open.iter_mut().skip(at_once) {
         stream.set_read_timeout(Some(LIMIT))?;
-        ensure!(is_answered(stream)?, "the rate is large now");
+        ensure!(is_answered(stream)?, "a connection was not served after the rate was raised");
     }
     world.ends_within(SLACK)
 }
 
 #[test]
 fn what_is_said_of_clients_is_bounded() -> Result<()> {
-    // The log has no line for each connection that an address limit refuses: there may be millions.
+    // Connections rejected by the per-IP limit are not logged individually, because there may be millions.
     let mut world = World::start(NodeOptions::default())?;
     world.set(&[("max.connections.per.ip", "1")])?;
     for _ in 0..200 {
         let mut stream = world.connect()?;
-        ensure!(!is_answered(&mut stream)?, "it is refused");
+        ensure!(!is_answered(&mut stream)?, "the connection should be rejected");
     }
     let lines = world.node.process()?.output().lines().count();
     ensure!(lines < 100, "{lines} lines\n{}", world.node.tail());

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A folder with `plan.yaml`, in which the command runs.
+/// A working directory with a `plan.yaml`, in which the command runs.
 struct Load {
     folder: Folder,
     brokers: String,
@@ -63,7 +63,7 @@ fn node() -> Result<Node> {
     Node::start(Kind::Ottla, NodeOptions::default())
 }
 
-/// The thresholds of the file are the assertions.
+/// The thresholds in the plan file are the assertions.
 pub(crate) fn every_action_runs_and_is_checked(brokers: &str) -> Result<()> {
     let summary = Load::new(brokers, include_str!("load/actions.yaml"))?.summary(0, "")?;
     assert_eq!(summary["root_group"]["checks"]["nothing lost"]["passes"], 100 + 50 + 60 + 15);

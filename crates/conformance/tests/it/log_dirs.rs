@@ -1,5 +1,5 @@
-//! Kafka's admin client and tools move replicas between log directories under load; a broker that is killed meanwhile
-//! continues the move and loses no record.
+//! Kafka's admin client and tools move replicas between log directories under load. A broker that is killed during a
+//! move resumes it and loses no records.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Returns the current directory of the first partition's replica, the one it moves to, and the lag of the move.
+/// Returns the current and future log directory of the first partition's replica, and the future replica's lag.
 fn replica(setup: &mut Setup) -> Result<Value> {
     setup.call(json!({"do": "describeReplicaLogDirs", "topic": "crash", "partition": 0}))
 }
 
 fn throttle(setup: &mut Setup, bytes: &str) -> Result<()> {
     let op = json!(["SET", "replica.alter.log.dirs.io.max.bytes.per.second", bytes]);
-    // An empty name: the default of all brokers.
+    // An empty name selects the cluster-wide default.
     let command =
         json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "", "ops": [op]});
     setup.call(command)?;
@@ -69,7 +69,7 @@ fn a_move_survives_a_kill_and_loses_nothing() -> Result<()> {
     let moving = replica(&mut setup)?;
     assert_eq!((&moving["current"], &moving["future"]), (&from["current"], &json!(to)));
     throttle(&mut setup, "1000000000")?;
-    wait_until("the replica to have moved", PATIENCE, || {
+    wait_until("the move to complete", PATIENCE, || {
         replica(&mut setup).is_ok_and(|now| now["current"] == json!(to) && now["future"].is_null())
     })?;
     wait_for_more(&mut setup, 500)?;

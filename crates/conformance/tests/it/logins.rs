@@ -1,7 +1,7 @@
-//! Client libraries at listeners with encryption and logins. One that has the right password or certificate gets in; one with a
-//! wrong password, or at a server that it cannot trust, gets an error in bounded time.
+//! Client libraries against listeners with TLS and authentication. A client with the right password or certificate is
+//! authenticated. With a wrong password or an untrusted server, it gets an error in bounded time.
 //!
-//! The rows of a table in docs/compatibility.md are the results; `UPDATE_EXPECT=1` writes them.
+//! The results are the rows of a table in docs/compatibility.md. `UPDATE_EXPECT=1` rewrites them.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::matrix::table::Table;
 use crate::matrix::{GO, Language, NODE, PYTHON, PYTHON_OLD, is_fetched, java, start};
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
-/// What a library itself cannot do, with Apache Kafka 4.3.1 neither: its name, the beginning of the mechanism's, the reason.
+/// Mechanisms that a library cannot use, even with Apache Kafka 4.3.1: library name, mechanism prefix and reason.
 const LACKING: [(&str, &str, &str); 1] =
     [("librdkafka", "SCRAM", "before 2.6.1 it sends its nonce twice, which Kafka 4.3 refuses too")];
-/// The longest that a client may take to say that it cannot get in.
+/// How long a client may take to report that it cannot connect.
 const LIMIT: Duration = Duration::from_secs(40);
 
 #[test]
@@ -71,7 +71,7 @@ fn kafka_clients_4() -> Result<()> {
     check(&java("kafka-clients/libs/4.3.1/*"), "kafka-clients 4")
 }
 
-/// Tries every way in, and every way to be kept out, with one library.
+/// Tests every authentication method and every failure case with one library.
 fn check(language: &Language, library: &str) -> Result<()> {
     if !is_fetched(language, library) {
         return Ok(());
@@ -87,18 +87,19 @@ fn check(language: &Language, library: &str) -> Result<()> {
     table.check(library, &tried)
 }
 
-/// A node with listeners of each kind.
+/// A node with one listener of each kind.
 struct Secured {
     node: Node,
-    /// With logins.
+    /// The address of the SASL listener.
     users: String,
-    /// For clients with a certificate.
+    /// The address of the listener that requires a client certificate.
     certificates: String,
-    /// Whose own certificate has expired.
+    /// The address of the listener whose server certificate has expired.
     expired: String,
 }
 
-/// A store of the crate `tls`; its README says how it was made. Every password is `secret`.
+/// Returns the path of a test key store in the `tls` crate, whose README describes how it was generated. Every password
+/// is `secret`.
 fn store(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
@@ -142,7 +143,7 @@ impl Secured {
     }
 }
 
-/// What a client needs to get in, as long as nothing is changed.
+/// Returns valid client security settings for a SASL mechanism.
 fn password(mechanism: &str) -> Value {
     json!({
         "mechanism": mechanism, "user": "ada", "password": "hush",
@@ -171,23 +172,25 @@ impl Client {
             self.gets_in(&at.users, &password(mechanism)).context(mechanism)?;
             let mut wrong = password(mechanism);
             wrong["password"] = "hash".into();
-            self.stays_out(&at.users, &wrong).with_context(|| format!("{mechanism}, wrong"))?;
+            self.stays_out(&at.users, &wrong)
+                .with_context(|| format!("{mechanism} with a wrong password"))?;
             cells.push(Cell::Works.to_string());
         }
         let mut own = json!({
             "authority": store("ca.pem"), "truststore": store("trust.p12"),
             "identity": store("client.pem"), "keystore": store("client.p12"),
         });
-        self.gets_in(&at.certificates, &own).context("a certificate")?;
+        self.gets_in(&at.certificates, &own).context("client certificate")?;
         own["authority"] = store("other-ca.pem").into();
         own["truststore"] = store("other-trust.p12").into();
-        self.stays_out(&at.certificates, &own).context("a server of a foreign authority")?;
-        self.stays_out(&at.expired, &own).context("a server whose certificate has expired")?;
+        self.stays_out(&at.certificates, &own)
+            .context("server certificate from an untrusted CA")?;
+        self.stays_out(&at.expired, &own).context("expired server certificate")?;
         cells.extend([Cell::Works, Cell::Works].map(|cell| cell.to_string()));
         Ok(cells)
     }
 
-    /// Ten records go there and come back.
+    /// Checks that the client can connect, produce ten records and consume them.
     fn gets_in(&mut self, address: &str, security: &Value) -> Result<()> {
         self.driver.call(&json!({"do": "connect", "bootstrap": address, "security": security}))?;
         self.topics += 1;
@@ -203,7 +206,7 @@ impl Client {
         Ok(())
     }
 
-    /// The client is refused, or refuses the server, and says so.
+    /// Checks that the client is rejected, or rejects the server, and reports an error in time.
     fn stays_out(&mut self, address: &str, security: &Value) -> Result<()> {
         let begun = Instant::now();
         let connect = json!({"do": "connect", "bootstrap": address, "security": security});
@@ -212,7 +215,7 @@ impl Client {
             Ok(_) => self.driver.refused(&json!({"do": "topics"}))?,
         };
         let took = begun.elapsed();
-        ensure!(took < LIMIT, "{refused:?} came after {took:?}");
+        ensure!(took < LIMIT, "the error took {took:?}: {refused:?}");
         Ok(())
     }
 }

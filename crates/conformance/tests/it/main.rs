@@ -1,7 +1,7 @@
-//! Foreign clients and tools against the real binary, one module for each subject.
+//! Third-party clients and tools against the real binary, with one module per topic.
 //!
-//! `cargo xtask test` starts this program once for each module, so that each has its own time limit.
-#![allow(clippy::indexing_slicing, reason = "a missing field of an answer is a failed test")]
+//! `cargo xtask test` runs this binary once per module, so that each module has its own timeout.
+#![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod admin;
 mod cluster;

@@ -1,7 +1,7 @@
-//! Every client library against the real binary: one test for each client, one column for each capability.
+//! Every client library against the real binary: one test per client and one column per capability.
 //!
-//! The rows of docs/compatibility.md are the results of these tests; a test fails if its row is not true any more.
-//! `UPDATE_EXPECT=1` writes the rows.
+//! The results are the rows in docs/compatibility.md, and a test fails if its row is out of date. `UPDATE_EXPECT=1`
+//! rewrites the rows.
 
 pub(crate) mod columns;
 pub(crate) mod table;
@@ -17,16 +17,16 @@ use serde_json::json;
 use self::columns::{COLUMNS, Cell, Row};
 use self::table::Table;
 
-/// How to start the driver of one language.
+/// How to start the driver for one language.
 pub(crate) struct Language {
     peer: &'static str,
-    /// A program on the path, or in the folder of peers.
+    /// A program on the `PATH` or in the peers directory.
     program: &'static str,
-    /// A file in the folder of peers that exists once the peer has been fetched.
+    /// A file in the peers directory that exists once the peer has been downloaded.
     fetched: &'static str,
-    /// Jars in the folder of peers, for Java.
+    /// For Java, the jars in the peers directory.
     class_path: Option<&'static str>,
-    /// The driver's source in the folder of this crate.
+    /// The driver's source file, relative to this crate.
     script: Option<&'static str>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) const GO: Language = Language {
     script: None,
 };
 
-/// Kafka's client in one version: the same source, compiled when it starts.
+/// One version of kafka-clients. All versions share a driver source, which is compiled at startup.
 pub(crate) const fn java(class_path: &'static str) -> Language {
     Language {
         peer: "kafka-clients",
@@ -77,7 +77,7 @@ fn confluent_kafka() -> Result<()> {
     check(&PYTHON, "confluent-kafka")
 }
 
-/// The librdkafka that long-lived distributions ship.
+/// The librdkafka version that long-term-support distributions ship.
 #[test]
 fn librdkafka() -> Result<()> {
     check(&PYTHON_OLD, "librdkafka")
@@ -138,7 +138,7 @@ fn check(language: &Language, library: &str) -> Result<()> {
     if !is_fetched(language, library) {
         return Ok(());
     }
-    // In the new protocol the broker sets the heartbeat interval, and a rebalance takes several heartbeats.
+    // In the KIP-848 protocol the broker sets the heartbeat interval, and a rebalance takes several heartbeats.
     let options = NodeOptions::default()
         .with("group.consumer.min.heartbeat.interval.ms", "500")
         .with("group.consumer.heartbeat.interval.ms", "500");
@@ -158,11 +158,12 @@ fn check(language: &Language, library: &str) -> Result<()> {
     table.check(library, &[version].into_iter().chain(words).collect::<Vec<_>>())
 }
 
-/// Whether the language's libraries are there; otherwise the skip is noted.
+/// Returns whether the language's libraries have been downloaded, and records a skip if not.
 pub(crate) fn is_fetched(language: &Language, library: &str) -> bool {
     let fetched = peers_folder().join(language.fetched);
     if !fetched.exists() {
-        let why = format!("no {}; fetch it with cargo xtask peers", fetched.display());
+        let why =
+            format!("{} does not exist; download it with cargo xtask peers", fetched.display());
         note_skip(library, language.peer, &why);
     }
     fetched.exists()
@@ -176,7 +177,7 @@ pub(crate) fn start(language: &Language, library: &str, bootstrap: &str) -> Resu
     let mut command = Command::new(program);
     command.env("OTTLA_CLIENTS", peers.join(language.peer));
     if let Some(class_path) = language.class_path {
-        // Flags for short programs: a quick start, one core and little memory.
+        // Flags for short-lived programs: fast startup, one core and a small heap.
         command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-cp"]);
         command.arg(peers.join(class_path));
     }

@@ -1,5 +1,5 @@
-//! Compares Kafka's MBeans and ours after the same work, read by the same requests from a real Kafka with Jolokia's
-//! agent. docs/mbeans.md lists every difference with its reason.
+//! Compares our MBeans with those of a real Kafka (through the Jolokia agent) after the same workload, using the same
+//! requests. docs/mbeans.md lists every difference with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::metrics::load;
 const LIMIT: Duration = Duration::from_secs(60);
 const AGENT: &str = "java/libs/jolokia-agent-jvm-2.5.0-javaagent.jar";
 
-/// A node that answers Jolokia's requests.
+/// A node that serves Jolokia requests.
 struct Watched {
     node: Node,
     jolokia: String,
@@ -33,7 +33,7 @@ impl Watched {
             Kind::Ottla => options = options.with("ottla.http.listener", &jolokia),
             Kind::Kafka => {
                 let agent = peers_folder().join(AGENT);
-                ensure!(agent.is_file(), "no {}", agent.display());
+                ensure!(agent.is_file(), "{} does not exist", agent.display());
                 let agent = format!("-javaagent:{}=port={port},host=127.0.0.1", agent.display());
                 options.jvm.push(agent);
             }
@@ -46,15 +46,15 @@ impl Watched {
         serde_json::from_str(&answer).with_context(|| answer)
     }
 
-    /// Returns all MBeans of Kafka's domains with their attributes.
+    /// Returns all MBeans in Kafka's domains, with their attributes.
     fn beans(&self) -> Result<BTreeMap<String, Value>> {
         let answer = self.ask(&json!({"type": "read", "mbean": "kafka.*:*"}))?;
         serde_json::from_value(answer["value"].clone()).with_context(|| answer.to_string())
     }
 
-    /// Sends the same requests to every node; returns the MBeans before and after them.
+    /// Runs the workload that every node gets, and returns the MBeans before and after it.
     fn work(&self) -> Result<[BTreeMap<String, Value>; 2]> {
-        // The MBeans of quotas exist only once there are quotas.
+        // Quota MBeans exist only once quotas are configured.
         let mut quotas = vec!["quota", "alter", "--client-defaults"];
         quotas.extend(["--set", "producer_byte_rate=1e9", "--set", "consumer_byte_rate=1e9"]);
         quotas.extend(["--set", "request_percentage=1e4", "--set", "controller_mutation_rate=1e4"]);
@@ -73,13 +73,13 @@ fn python() -> Option<PathBuf> {
     let python = peers_folder().join("python/bin/python");
     if !python.is_file() {
         let test = "mbeans::names_and_counts_are_those_of_a_real_kafka";
-        note_skip(test, "python", &format!("no {}", python.display()));
+        note_skip(test, "python", &format!("{} does not exist", python.display()));
         return None;
     }
     Some(python)
 }
 
-/// Returns the MBeans that PyPI's jolokia reads.
+/// Returns the MBeans as read by the `jolokia` package from PyPI.
 fn read_by_python(python: &Path, node: &Watched) -> Result<Value> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/with_jolokia.py");
     let url = format!("http://{}/jolokia/", node.jolokia);
@@ -87,8 +87,7 @@ fn read_by_python(python: &Path, node: &Watched) -> Result<Value> {
     serde_json::from_str(&ran.stdout).with_context(|| format!("{ran:?}"))
 }
 
-/// Returns an MBean's name without the values of its tags:
-/// `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic`.
+/// Returns an MBean's name without its tag values: `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic`.
 fn family(bean: &str) -> String {
     let (domain, mut rest) = bean.split_once(':').unwrap_or((bean, ""));
     let mut named = BTreeMap::new();
@@ -111,7 +110,7 @@ fn family(bean: &str) -> String {
 
 fn families(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTreeSet<String>> {
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    // Kafka creates this MBean only when a fetch has waited and timed out.
+    // Kafka creates this MBean only after a delayed fetch has expired.
     for (bean, attributes) in beans.iter().filter(|(bean, _)| !bean.contains("DelayedFetch")) {
         let attributes = attributes.as_object().into_iter().flat_map(|map| map.keys().cloned());
         all.entry(family(bean)).or_default().extend(attributes);
@@ -119,7 +118,7 @@ fn families(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTreeSet<String
     all
 }
 
-/// A row of docs/mbeans.md: MBeans and attributes that only one side has, as patterns.
+/// A row of docs/mbeans.md: patterns for MBeans and attributes that exist on only one side.
 struct Row {
     family: String,
     attributes: Vec<String>,
@@ -132,14 +131,15 @@ impl Row {
         let row = |line: &str| {
             let cells: Vec<_> = line.split('|').map(str::trim).collect();
             let named = |cell: &str| cell.split('`').skip(1).step_by(2).map(String::from).collect();
-            let mut families: Vec<String> = named(cells.get(1).context("an MBean")?);
-            let family = families.pop().context("an MBean")?;
+            let mut families: Vec<String> =
+                named(cells.get(1).context("the row has no MBean column")?);
+            let family = families.pop().context("the row names no MBean")?;
             Ok(Self { family, attributes: named(cells.get(2).context("attributes")?) })
         };
         rows.map(row).collect()
     }
 
-    /// Whether the row covers this attribute, or the whole MBean.
+    /// Returns whether the row covers this attribute or the whole MBean.
     fn tells_of(&self, family: &str, attribute: Option<&str>) -> bool {
         let begins =
             |text: &str, pattern: &str| match pattern.trim_start_matches('*').strip_suffix('*') {
@@ -155,7 +155,8 @@ impl Row {
     }
 }
 
-/// Returns what `one` has and `other` lacks, unless a row covers it; then the rows that cover no difference.
+/// Returns the MBeans and attributes in `one` that `other` lacks and no row covers, followed by the rows that match no
+/// difference.
 fn unexplained(
     one: &BTreeMap<String, BTreeSet<String>>,
     other: &BTreeMap<String, BTreeSet<String>>,
@@ -176,11 +177,11 @@ fn unexplained(
         }
     }
     let idle = rows.iter().enumerate().filter(|(at, _)| !used.contains(at));
-    open.extend(idle.map(|(_, row)| format!("told of, but no difference: {}", row.family)));
+    open.extend(idle.map(|(_, row)| format!("documented, but not a difference: {}", row.family)));
     open
 }
 
-/// Attributes that must grow by the same amount on both sides.
+/// Attributes that must increase by the same amount on both sides.
 const COUNTED: [(&str, &str); 9] = [
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec,topic=honest", "Count"),
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec", "Count"),
@@ -193,7 +194,7 @@ const COUNTED: [(&str, &str); 9] = [
     ("kafka.log:type=Log,name=Size,partition=0,topic=honest", "Value"),
 ];
 
-/// Returns an attribute's value. Agents differ in the order of a name's properties, so the order is ignored.
+/// Returns an attribute's value. The order of key properties in the name is ignored, because it differs between agents.
 fn value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option<f64> {
     let sorted = |name: &str| {
         let mut parts: Vec<_> = name.split([':', ',']).map(String::from).collect();
@@ -219,12 +220,15 @@ fn names_and_counts_are_those_of_a_real_kafka() -> Result<()> {
     };
     for (bean, attribute) in COUNTED {
         let [kafka, ottla] = [&theirs, &ours].map(|beans| gained(beans, bean, attribute));
-        ensure!(kafka.is_some() && kafka == ottla, "{bean} gained {kafka:?}, ours {ottla:?}");
+        ensure!(
+            kafka.is_some() && kafka == ottla,
+            "{bean} increased by {kafka:?} in Kafka and {ottla:?} in Ottla"
+        );
     }
     if let Some(python) = python() {
         let [theirs, ours] = [&kafka, &ottla].map(|node| read_by_python(&python, node));
         let (theirs, ours) = (theirs?, ours?);
-        ensure!(theirs == ours, "a script reads {theirs}\nand here {ours}");
+        ensure!(theirs == ours, "the script read {theirs} from Kafka\nand {ours} from Ottla");
     }
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mbeans.md"))?;
@@ -233,7 +237,7 @@ fn names_and_counts_are_those_of_a_real_kafka() -> Result<()> {
     let added = unexplained(&ours, &theirs, &Row::all(&page, "## Only here\n")?);
     ensure!(
         absent.is_empty() && added.is_empty(),
-        "only in Kafka: {absent:#?}\nonly here: {added:#?}"
+        "only in Kafka: {absent:#?}\nonly in Ottla: {added:#?}"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Checks how much each metric grows by a load of known counts, and the metrics that clients push (KIP-714).
+//! Checks how much each metric increases under a known workload, and the metrics that clients push (KIP-714).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,7 +78,7 @@ fn a_load_of_known_counts_is_counted() -> Result<()> {
         (format!("{requests}{{request=\"DescribeGroups\",version=\"5\"}}"), 1.0),
         (format!("{requests}{{request=\"Heartbeat\",version=\"3\"}}"), 2.0),
         (format!("{errors}{{request=\"Produce\",error=\"NONE\"}}"), turns),
-        // Kafka counts an error code for the whole answer and one for its partition.
+        // Kafka counts one error code for the top-level response and one for its partition.
         (format!("{errors}{{request=\"FetchConsumer\",error=\"NONE\"}}"), 2.0 * turns),
         (format!("{errors}{{request=\"DescribeGroups\",error=\"NOT_COORDINATOR\"}}"), 3.0),
         (format!("{errors}{{request=\"Heartbeat\",error=\"NOT_COORDINATOR\"}}"), 2.0),
@@ -93,11 +93,11 @@ fn a_load_of_known_counts_is_counted() -> Result<()> {
     let wrong: Vec<_> = expected
         .iter()
         .filter(|(name, wanted)| gained(name) != *wanted)
-        .map(|(name, wanted)| format!("{name} gained {}, not {wanted}", gained(name)))
+        .map(|(name, wanted)| format!("{name} increased by {}, expected {wanted}", gained(name)))
         .collect();
     ensure!(wrong.is_empty(), "{wrong:#?}");
     let value = |name: &str| after.get(name).copied().with_context(|| name.to_owned());
-    // Each acknowledged write waits for a sync; the time of the syncs is part of the total time.
+    // Each acknowledged write waits for an fsync, whose duration is part of the total time.
     let syncs = gained("kafka_log_logflushstats_logflushrateandtimems_count");
     ensure!(turns <= syncs, "{syncs} syncs");
     let phase = |name: &str| {
@@ -105,7 +105,10 @@ fn a_load_of_known_counts_is_counted() -> Result<()> {
     };
     let parts = phase("requestqueuetimems")? + phase("localtimems")? + phase("remotetimems")?;
     let total = phase("totaltimems")?;
-    ensure!((total - parts).abs() <= 0.01 * total + 1.0, "{parts} of {total}");
+    ensure!(
+        (total - parts).abs() <= 0.01 * total + 1.0,
+        "the phases add up to {parts}, but the total is {total}"
+    );
     for name in ["commit_latency_avg", "commit_latency_max", "election_latency_max"] {
         let milliseconds = value(&format!("kafka_server_raftmetrics_{name}"))?;
         ensure!((0.0..60_000.0).contains(&milliseconds), "{name}: {milliseconds}");
@@ -113,7 +116,7 @@ fn a_load_of_known_counts_is_counted() -> Result<()> {
     node.stop().map(drop)
 }
 
-/// Starts a node that asks its clients to push all their metrics every second.
+/// Starts a node that subscribes to all client metrics, with a push interval of one second.
 fn asking() -> Result<(Node, String)> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default().with("ottla.http.listener", &address);
@@ -147,7 +150,7 @@ fn a_streams_application_sends_its_own_metrics() -> Result<()> {
     ottla_at(node.bootstrap(), &["produce", "lines"], "some words\n")?;
     let sent =
         || series(&address).is_ok_and(|all| all.keys().any(|it| it.contains("kafka_stream_")));
-    wait_until("metrics of Streams", Duration::from_secs(90), sent)?;
+    wait_until("Streams metrics", Duration::from_secs(90), sent)?;
     node.stop().map(drop)
 }
 
@@ -180,14 +183,14 @@ fn clients_send_their_own_metrics() -> Result<()> {
         found.peek().is_some() && found.all(|(series, value)| *value == 3.0 && java(series))
     };
     std::thread::scope(|scope| {
-        // The consumer stops after the fourth record, which is written once its metrics have arrived: Java's clients
-        // may lose the metrics that they push while they close.
+        // The consumer stops after the fourth record, which is produced once its metrics have arrived, because Java
+        // clients may lose metrics that they push while closing.
         let config = json!({"group.id": "g", "isolation.level": "read_committed"});
         let read = json!({
             "do": "consume", "topic": "t", "count": 4, "timeout_ms": 90_000, "config": config,
         });
         let reading = scope.spawn(move || consumer.call(&read));
-        // The producer has one total, the consumer also one for the topic.
+        // The producer has one total; the consumer also has a per-topic total.
         let names = ["producer_record_send_total", "consumer_fetch_manager_records_consumed_total"];
         for name in names {
             wait_until(name, Duration::from_secs(60), || all_say_three(name))?;

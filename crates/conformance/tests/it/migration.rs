@@ -1,5 +1,5 @@
-//! `group.consumer.migration.policy` with kafka-clients: which members may join which groups, the errors of the
-//! others, and the group's type afterwards. The same with random members is in crates/group/tests/it/migration.rs.
+//! `group.consumer.migration.policy` with kafka-clients: which members may join which groups, the errors for rejected
+//! members, and the resulting group type. A randomized version is in crates/group/tests/it/migration.rs.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// What a policy permits.
+/// The transitions that a migration policy allows.
 struct Policy {
     name: &'static str,
-    /// A consumer may join a classic group.
+    /// Whether a consumer-protocol member may join a classic group.
     upgrades: bool,
-    /// A classic member may join a consumer group.
+    /// Whether a classic member may join a consumer group.
     mixes: bool,
-    /// The group becomes a classic one again when its last consumer has left.
+    /// Whether the group reverts to classic when its last consumer-protocol member leaves.
     downgrades: bool,
 }
 
@@ -66,7 +66,7 @@ fn consumer_joins_classic_group(setup: &mut Setup, policy: &Policy) -> Result<()
         stop(setup, "new")?;
         is_of_type(setup, "was-classic", if policy.downgrades { "Classic" } else { "Consumer" })?;
         if policy.downgrades || Kind::target() == Kind::Ottla {
-            // If the policy forbids the downgrade, Kafka assigns the last consumer's partitions to no member.
+            // If the policy forbids the downgrade, Kafka leaves the departed member's partitions unassigned.
             setup.wait_for_balance(&["old"], 4)?;
         }
     } else {
@@ -94,7 +94,7 @@ fn classic_member_joins_consumer_group(setup: &mut Setup, policy: &Policy) -> Re
     if policy.downgrades || Kind::target() == Kind::Ottla {
         setup.wait_for_balance(&["second"], 4)?;
     }
-    // An empty group accepts members of either protocol, whatever the policy is.
+    // An empty group accepts members of either protocol, regardless of the policy.
     stop(setup, "second")?;
     join(setup, "static", "was-consumer", "classic")?;
     setup.wait_for_balance(&["static"], 4)?;
@@ -124,10 +124,10 @@ fn stop(setup: &mut Setup, member: &str) -> Result<()> {
 
 fn is_of_type(setup: &mut Setup, group: &str, wanted: &str) -> Result<()> {
     let mut last = Value::Null;
-    let found = wait_until("the type of the group", SETTLE, || {
+    let found = wait_until("the group type", SETTLE, || {
         let groups = setup.call(json!({"do": "listGroups"})).unwrap_or_default();
         last = groups[group].clone();
         last["type"] == json!(wanted)
     });
-    found.map_err(|e| e.context(format!("{group} {wanted}: {last}")))
+    found.map_err(|e| e.context(format!("{group} should be {wanted}: {last}")))
 }

@@ -1,9 +1,9 @@
-//! Kafka's tools by their names: the same command lines, run through our links and through Kafka's own classes
-//! against the same broker, must have the same output and exit code.
+//! Kafka's tools under their original names: each command line must give the same output and exit code through our
+//! symlinks as through Kafka's own classes, against the same broker.
 //!
-//! The command lines are in `names/*.txt`; a line `!what: reason` before a command allows a difference. `{bs}` is the
-//! address of the broker, `{bc}` that of the controller, `{x}` a word that differs between the two sides and is made
-//! equal again in the output, `{dir}` the test's folder, `{data}` the broker's.
+//! The command lines are in `names/*.txt`. A line `!what: reason` before a command allows a difference. `{bs}` is the
+//! broker's address, `{bc}` the controller's, `{x}` a token that differs between the two sides and is normalized in the
+//! output, `{dir}` the test directory, and `{data}` the broker's data directory.
 
 mod files;
 mod kinds;
@@ -39,7 +39,7 @@ const CASES: &[(&str, &str)] = &[
     ("streams reset", include_str!("names/streams_reset.txt")),
 ];
 
-/// The word `{x}` of each side, for names of topics and groups. Both are equally long, so that columns stay aligned.
+/// Each side's value of `{x}`, used in topic and group names. Both have the same length, so that columns stay aligned.
 const SIDES: [&str; 2] = ["sidej", "sideo"];
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -59,7 +59,7 @@ fn as_kafkas_own() -> Result<()> {
     compare(&node, &links, &mut tools, chosen)
 }
 
-/// A folder with a link for each tool.
+/// Creates a directory with a symlink for each tool.
 fn links() -> Result<Folder> {
     let links = Folder::new("links")?;
     let ran =
@@ -84,7 +84,7 @@ fn compare<'a>(
             let (java, ours) = (replaced(SIDES[0]), replaced(SIDES[1]));
             let mut theirs = plain(&tools.run(&java.tool, &java.words, &java.stdin)?);
             let ours = plain(&run_link(links.path(), &ours)?);
-            // Kafka's shell may answer before it has read the whole log.
+            // Kafka's metadata shell may respond before it has read the whole log.
             let mut again = 0..if java.tool == "kafka-metadata-shell" { 30 } else { 0 };
             while case.differences(&theirs, &ours).is_some() && again.next().is_some() {
                 theirs = plain(&tools.run(&java.tool, &java.words, &java.stdin)?);
@@ -92,11 +92,16 @@ fn compare<'a>(
             wrong.extend(case.differences(&theirs, &ours).map(|text| format!("{file}: {text}")));
         }
     }
-    ensure!(wrong.is_empty(), "{} of {count} differ\n{}", wrong.len(), wrong.join("\n"));
+    ensure!(
+        wrong.is_empty(),
+        "{} of {count} command lines differ\n{}",
+        wrong.len(),
+        wrong.join("\n")
+    );
     Ok(())
 }
 
-/// Files for `kafka-delete-records`.
+/// Writes the input files for `kafka-delete-records`.
 fn plans(folder: &Path) -> Result<()> {
     let write = |name: &str, text: &str| std::fs::write(folder.join(format!("{name}.json")), text);
     write("nothing", "{")?;
@@ -119,7 +124,7 @@ fn plans(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Files for `kafka-reassign-partitions` and `kafka-leader-election`.
+/// Writes the input files for `kafka-reassign-partitions` and `kafka-leader-election`.
 fn moves(folder: &Path) -> Result<()> {
     let write = |name: &str, partitions: &[String]| {
         let text = format!(r#"{{"partitions": [{}], "version": 1}}"#, partitions.join(", "));
@@ -145,7 +150,7 @@ fn moves(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Starts a member of each protocol, which keeps a partition of its own topic during the test.
+/// Starts one member per group protocol, each of which consumes its own topic throughout the test.
 fn members(node: &Node, links: &Path) -> Result<[Process; 2]> {
     let log = |name: &str| links.join(format!("{name}.log"));
     let ottla = |arguments: &[&str]| -> Result<Ran> {
@@ -159,10 +164,10 @@ fn members(node: &Node, links: &Path) -> Result<[Process; 2]> {
     for topic in ["busy", "modern"] {
         let made = ottla(&["topic", "create", topic, "--partitions", "2"])?;
         ensure!(made.code == Some(0), "{}", made.stderr);
-        // The members commit no offsets, so that both sides find the same ones.
+        // The members commit no offsets, so that both sides see the same committed offsets.
         let reset = ["group", "reset-offsets", topic, "-t", topic, "--to-earliest", "--yes"];
         let commit = || ottla(&reset);
-        wait_until("a commit", LIMIT, || commit().is_ok_and(|ran| ran.code == Some(0)))
+        wait_until("the offset reset", LIMIT, || commit().is_ok_and(|ran| ran.code == Some(0)))
             .with_context(|| format!("{:?}", commit()))?;
     }
     let no_commits = ["--command-property", "enable.auto.commit=false"];
@@ -181,7 +186,7 @@ fn members(node: &Node, links: &Path) -> Result<[Process; 2]> {
                 text.contains("Stable") && text.matches("          0    0    0").count() == 2
             })
         };
-        wait_until("a member", LIMIT, settled)
+        wait_until("the group to stabilize", LIMIT, settled)
             .with_context(|| format!("{:?}", ottla(&["group", "describe", group])))?;
     }
     Ok([classic, modern])
@@ -209,13 +214,13 @@ fn links_are_made_once_and_never_over_other_files() -> Result<()> {
     Ok(())
 }
 
-/// A command line, and the differences that are allowed.
+/// A command line and its allowed differences.
 #[derive(Clone, Debug, Default)]
 struct Case {
     tool: String,
     words: Vec<String>,
     stdin: String,
-    /// `stdout`, `stderr`, `code`, `usage`, or `order` for the order of the lines of stdout.
+    /// `stdout`, `stderr`, `code`, `usage`, or `order` for the line order on stdout.
     allowed: Vec<String>,
 }
 
@@ -224,7 +229,8 @@ fn cases(text: &str) -> Result<Vec<Case>> {
     let mut allowed = Vec::new();
     for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
         if let Some(difference) = line.strip_prefix('!') {
-            let (what, reason) = difference.split_once(": ").context("a reason")?;
+            let (what, reason) =
+                difference.split_once(": ").context("the allowed difference has no reason")?;
             ensure!(!reason.is_empty(), "{line}");
             allowed.extend(what.split(',').map(str::to_string));
             continue;
@@ -232,7 +238,7 @@ fn cases(text: &str) -> Result<Vec<Case>> {
         let (line, stdin) = line.split_once(" <<< ").unwrap_or((line, ""));
         let mut words = words(line).into_iter();
         cases.push(Case {
-            tool: words.next().context("a tool")?,
+            tool: words.next().context("the line names no tool")?,
             words: words.collect(),
             stdin: stdin.replace("\\n", "\n").replace("\\t", "\t"),
             allowed: std::mem::take(&mut allowed),
@@ -241,7 +247,7 @@ fn cases(text: &str) -> Result<Vec<Case>> {
     Ok(cases)
 }
 
-/// Splits a line into words; apostrophes enclose words with spaces and empty words.
+/// Splits a line into arguments. Single quotes enclose arguments that are empty or contain spaces.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (index, part) in line.split('\'').enumerate() {
@@ -295,18 +301,18 @@ impl Case {
     }
 }
 
-/// The output of a tool, without parts that differ in every run.
+/// A tool's output without the parts that differ between runs.
 #[derive(Debug)]
 struct Plain {
     code: Option<i32>,
     stdout: String,
     stderr: String,
-    /// The options in a usage text; its other words are our own.
+    /// The options in the usage text. The rest of its wording is our own.
     usage: Vec<String>,
 }
 
 fn plain(ran: &Ran) -> Plain {
-    // A list has the entries of both sides.
+    // A listing contains the entries of both sides.
     let neutral = |text: &str| text.replace(SIDES[0], "{side}").replace(SIDES[1], "{side}");
     if let Some(plain) = plain_of_argparse(ran) {
         return plain;
@@ -334,8 +340,8 @@ fn plain(ran: &Ran) -> Plain {
     Plain { code: ran.code, stdout: text(stdout), stderr: text(stderr), usage }
 }
 
-/// Reads the output of argparse4j: `usage:` with arguments and commands, help, an error line. It pads and breaks
-/// lines to align them, so only the words are compared.
+/// Parses argparse4j output: `usage:` with arguments and commands, help, and an error line. argparse4j pads and wraps
+/// lines, so only the words are compared.
 fn plain_of_argparse(ran: &Ran) -> Option<Plain> {
     let of_stderr = ran.stderr.starts_with("usage: ");
     let text = if of_stderr { &ran.stderr } else { &ran.stdout };
@@ -356,12 +362,12 @@ fn plain_of_argparse(ran: &Ran) -> Option<Plain> {
     Some(Plain { code: ran.code, stdout, stderr, usage: options })
 }
 
-/// Whether only our tools print this line: what they wait for, or a similar topic's name.
+/// Returns whether only our tools print this line: a progress note while waiting, or a hint about a similar topic name.
 fn is_ours(line: &str) -> bool {
     line.starts_with("still ") || line.starts_with("Hint: ")
 }
 
-/// Removes the position in a file from an error message, since Kafka's messages have none.
+/// Removes the file position from an error message, since Kafka's messages have none.
 fn without_place(line: &str) -> &str {
     match line.rsplit_once(" (") {
         Some((complaint, place)) if place.contains(" line ") && place.ends_with(')') => complaint,
@@ -369,7 +375,7 @@ fn without_place(line: &str) -> &str {
     }
 }
 
-/// Whether the line is part of a Java stack trace.
+/// Returns whether the line is part of a Java stack trace.
 fn is_stack(line: &str) -> bool {
     let head = line.split([':', ' ']).next().unwrap_or_default();
     let is_class = head.contains('.') && (head.ends_with("Exception") || head.ends_with("Error"));
@@ -380,8 +386,8 @@ fn is_stack(line: &str) -> bool {
         || is_class
 }
 
-/// Replaces ids of topics and directories, which are random, and removes the epoch of features, which is an offset of
-/// the growing metadata log.
+/// Masks topic and directory ids, which are random, and removes the features epoch, which is an offset in the growing
+/// metadata log.
 fn without_ids(line: &str) -> String {
     if let Some((feature, _)) = line.split_once("  Epoch: ") {
         return feature.to_string();

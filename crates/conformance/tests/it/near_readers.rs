@@ -1,5 +1,5 @@
-//! Two brokers in two racks: the leader sends a consumer to the replica in its rack (KIP-392), which does not serve
-//! deleted records either. The same steps run against Apache Kafka.
+//! Fetch from follower (KIP-392) with two brokers in two racks: the leader redirects a consumer to the replica in its
+//! rack, which does not serve deleted records either. The same steps run against Apache Kafka.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn create(client: &mut RawClient) -> Result<bool> {
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     let answer: CreateTopicsResponse = client.call(ApiKey::CreateTopics, 7, &request)?;
-    Ok(answer.topics.first().context("a topic")?.error_code == 0)
+    Ok(answer.topics.first().context("the response has no topic")?.error_code == 0)
 }
 
 fn produce(client: &mut RawClient) -> Result<()> {
@@ -55,7 +55,7 @@ fn produce(client: &mut RawClient) -> Result<()> {
     };
     let answer: ProduceResponse = client.call(ApiKey::Produce, 9, &request)?;
     let code = answer.responses[0].partition_responses[0].error_code;
-    ensure!(code == 0, "produce was answered with {code}");
+    ensure!(code == 0, "produce returned error {code}");
     Ok(())
 }
 
@@ -80,7 +80,7 @@ fn fetch(client: &mut RawClient, offset: i64) -> Result<fetch_response::Partitio
     };
     let answer: FetchResponse = client.call(ApiKey::Fetch, 11, &request)?;
     let partition = answer.responses.first().and_then(|topic| topic.partitions.first());
-    partition.cloned().context("a partition")
+    partition.cloned().context("the response has no partition")
 }
 
 fn delete_first(client: &mut RawClient) -> Result<i64> {
@@ -114,13 +114,16 @@ fn a_consumer_reads_in_its_own_rack() -> Result<()> {
     wait_for("both brokers", LIMIT, || create(&mut leader).ok().filter(|created| *created))?;
     produce(&mut leader)?;
 
-    let sent_to = wait_for("a replica near the consumer", LIMIT, || {
+    let sent_to = wait_for("a preferred read replica", LIMIT, || {
         fetch(&mut leader, 0).ok().filter(|answer| answer.preferred_read_replica >= 0)
     })?;
     ensure!(sent_to.preferred_read_replica == 2, "{sent_to:?}");
-    ensure!(sent_to.records.is_none_or(|records| records.is_empty()), "records all the same");
+    ensure!(
+        sent_to.records.is_none_or(|records| records.is_empty()),
+        "a redirect should contain no records"
+    );
     // The follower learns the new high watermark with its next fetch.
-    wait_for("the records there", LIMIT, || {
+    wait_for("the records on the follower", LIMIT, || {
         let answer = fetch(&mut follower, 0).ok()?;
         (answer.high_watermark == 3 && !answer.records?.is_empty()).then_some(())
     })?;

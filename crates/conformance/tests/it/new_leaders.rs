@@ -1,5 +1,5 @@
-//! A broker that does not lead a partition answers with the leader and its address, so that the client continues
-//! there without a metadata request (KIP-951).
+//! A broker that is not a partition's leader returns the current leader and its address, so that the client can
+//! continue there without a Metadata request (KIP-951).
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Parts of an answer: the error, the leader with its epoch, and all addresses.
+/// The relevant parts of a response: the error, the leader with its epoch, and the node endpoints.
 #[derive(Debug, PartialEq)]
 struct Told {
     error: Option<ErrorCode>,
@@ -24,7 +24,7 @@ struct Told {
 }
 
 impl Told {
-    /// Returns the expected answer of a broker other than `leader`.
+    /// Returns the expected response from a broker other than `leader`.
     fn expected(cluster: &Cluster, error: ErrorCode, leader: u64, epoch: i32) -> Result<Self> {
         let id = i32::try_from(leader)?;
         let addresses = vec![(id, cluster.bootstrap_of(leader).to_owned())];
@@ -40,7 +40,7 @@ fn topic_id(cluster: &Cluster, topic: &str) -> Result<Uuid> {
     Ok(found.with_context(|| format!("{answer:?}"))?.topic_id)
 }
 
-/// Sends a record for the first partition to the broker at this address.
+/// Produces a record to partition 0 on the broker at this address.
 fn produce(address: &str, version: i16, (topic, id): (&str, Uuid)) -> Result<Told> {
     let mut request = load::produce((topic, 0), -1, b"x", 1)?;
     request.topic_data[0].topic_id = id;
@@ -55,7 +55,7 @@ fn produce(address: &str, version: i16, (topic, id): (&str, Uuid)) -> Result<Tol
     })
 }
 
-/// Fetches from the first partition at this address, with this leader epoch.
+/// Fetches from partition 0 on the broker at this address, with this leader epoch.
 fn fetch(address: &str, version: i16, id: Uuid, epoch: i32) -> Result<Told> {
     let partition = FetchPartition {
         current_leader_epoch: epoch,
@@ -75,7 +75,7 @@ fn fetch(address: &str, version: i16, id: Uuid, epoch: i32) -> Result<Told> {
     })
 }
 
-/// Moves the second replica to the first place and elects it; returns it.
+/// Makes the second replica the preferred leader, elects it and returns its id.
 fn move_leader(cluster: &Cluster, topic: &str) -> Result<u64> {
     let mut replicas = cluster.partitions(topic)?[0].replicas.clone();
     replicas.swap(0, 1);
@@ -106,18 +106,21 @@ fn whoever_asks_the_wrong_broker_is_told_the_right_one() -> Result<()> {
     for node in [other, outside] {
         let expected = Told::expected(&cluster, moved, led, 0)?;
         for version in [10, 12, 13] {
-            ensure!(produce(&at(node), version, ("two", id))? == expected, "{version} at {node}");
+            ensure!(
+                produce(&at(node), version, ("two", id))? == expected,
+                "version {version} on node {node}"
+            );
         }
     }
     for version in [16, 17] {
         let expected = Told::expected(&cluster, moved, led, 0)?;
         ensure!(fetch(&at(outside), version, id, -1)? == expected, "{version}");
     }
-    // A fetch with an old epoch is answered with the new leader, also by the new leader itself.
+    // A fetch with a stale epoch returns the new leader, even from the new leader itself.
     let now = move_leader(&cluster, "two")?;
     let mut told = None;
     let expected = Told::expected(&cluster, ErrorCode::FencedLeaderEpoch, now, 1)?;
-    wait_until("the new leader to know it", LIMIT, || {
+    wait_until("the new leader to report itself", LIMIT, || {
         told = fetch(&at(now), 16, id, 0).ok();
         told.as_ref() == Some(&expected)
     })
@@ -127,7 +130,7 @@ fn whoever_asks_the_wrong_broker_is_told_the_right_one() -> Result<()> {
     cluster.stop()
 }
 
-/// The leader changes while a producer waits for all replicas to have its record.
+/// The leader changes while a produce request waits for replication.
 fn waits_for_a_replica_while_the_leader_changes(cluster: &Cluster) -> Result<()> {
     cluster.ottla(&["topic", "create", "three", "-p", "1", "-r", "3"], "")?;
     let replicas = cluster.wait_in_sync("three")?[0].replicas.clone();
@@ -147,7 +150,7 @@ fn waits_for_a_replica_while_the_leader_changes(cluster: &Cluster) -> Result<()>
     })?;
     cluster.cont(replicas[2])?;
     let expected = Told::expected(cluster, ErrorCode::NotLeaderOrFollower, replicas[1], 1)?;
-    ensure!(told == expected, "{told:?} instead of {expected:?}");
+    ensure!(told == expected, "got {told:?}, expected {expected:?}");
     Ok(())
 }
 
@@ -156,7 +159,7 @@ fn acknowledged(driver: &mut Driver) -> u64 {
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-/// Kafka's producer would wait a minute before it requests metadata again, so it must follow the leader without that.
+/// Kafka's producer would wait a minute before refreshing metadata, so it can only follow the leader through the hints.
 #[test]
 fn a_producer_follows_its_leader_without_asking() -> Result<()> {
     ensure_java!();
@@ -177,7 +180,11 @@ fn a_producer_follows_its_leader_without_asking() -> Result<()> {
         move_leader(&cluster, "moves")?;
         wait_for_more(&mut driver)?;
     }
-    ensure!(begun.elapsed() < Duration::from_secs(40), "it waited {:?}", begun.elapsed());
+    ensure!(
+        begun.elapsed() < Duration::from_secs(40),
+        "the leader changes took {:?}",
+        begun.elapsed()
+    );
     driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let verdict = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
     for sin in ["lost", "duplicated", "reordered"] {

@@ -1,4 +1,4 @@
-//! A broker of Apache Kafka under our controller: it follows the metadata log from its start or from a snapshot,
+//! An Apache Kafka broker under our controller. It replicates the metadata log from the start or from a snapshot,
 //! registers, is unfenced, and serves clients according to the controller's decisions.
 
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use ottla_conformance::{Driver, Setup, ensure_java, run_tool};
 use ottla_testkit::{Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
 use serde_json::{Value, json};
 
-/// The longest until a broker sees a change by the controller, or the controller one by the broker.
+/// The timeout for a change to propagate between the controller and a broker.
 const SEEN_LIMIT: Duration = Duration::from_secs(60);
 
 fn second_broker(of: &Node) -> Result<Node> {
@@ -38,7 +38,7 @@ fn sees(driver: &mut Driver, topics: &[&str]) -> Result<()> {
     .with_context(|| seen.to_string())
 }
 
-/// Waits until a client of this node sees both brokers alive.
+/// Waits until a client of this node sees both brokers as alive.
 fn sees_both_brokers(driver: &mut Driver) -> Result<()> {
     let mut seen = Value::Null;
     wait_until("both brokers", SEEN_LIMIT, || {
@@ -54,16 +54,16 @@ fn tool(name: &str, arguments: &[&str]) -> Result<String> {
     Ok(ran.stdout)
 }
 
-/// Checks that kafka-metadata-quorum, asked at this address, lists the second broker as an observer.
+/// Checks that `kafka-metadata-quorum`, with these bootstrap arguments, lists the second broker as an observer.
 fn is_listed_as_observer(asked: &[&str]) -> Result<()> {
     let mut out = String::new();
-    wait_until("the observer in the list", SEEN_LIMIT, || {
+    wait_until("the observer to be listed", SEEN_LIMIT, || {
         let all = [asked, &["describe", "--replication"]].concat();
         out = tool("kafka-metadata-quorum", &all).unwrap_or_else(|error| format!("{error:#}"));
         let row = out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let row =
             row.into_iter().find(|row| row.first() == Some(&"2") && row.contains(&"Observer"));
-        // The columns are node, directory, end of its log, lag.
+        // The columns are node id, directory id, log end offset and lag.
         row.is_some_and(|row| {
             row.get(3).and_then(|lag| lag.parse().ok()).is_some_and(|lag: u64| lag < 5)
         })
@@ -82,12 +82,15 @@ fn ours_lists_the_observer(node: &Node) -> Result<()> {
     let said: Value = serde_json::from_str(&ran.stdout)
         .with_context(|| format!("{}{}", ran.stdout, ran.stderr))?;
     let replicas = said["replicas"].as_array().context("replicas")?;
-    let second = replicas.iter().find(|replica| replica["id"] == json!(2)).context("node 2")?;
+    let second = replicas
+        .iter()
+        .find(|replica| replica["id"] == json!(2))
+        .context("node 2 is not listed")?;
     assert_eq!(second["role"], json!("observer"), "{said}");
     Ok(())
 }
 
-/// Each broker replicates the partitions that the other one leads.
+/// Checks that each broker replicates the partitions that the other leads.
 fn replicas_follow_each_other(driver: &mut Driver) -> Result<()> {
     for (topic, replicas) in [("ours-first", json!([1, 2])), ("theirs-first", json!([2, 1]))] {
         create(driver, topic, json!({"0": replicas}))?;
@@ -109,12 +112,12 @@ fn replicas_follow_each_other(driver: &mut Driver) -> Result<()> {
     Ok(())
 }
 
-/// Checks everything that a broker does under a controller, on both nodes.
+/// Exercises, on both nodes, everything that a broker does under a controller.
 fn works_together(ours: &mut Setup, theirs: &mut Driver, kafka: &Node) -> Result<()> {
     sees_both_brokers(theirs)?;
     sees_both_brokers(&mut ours.driver)?;
     sees(theirs, &["before"])?;
-    // Topics that are created through either node reach both.
+    // Topics created through either node become visible on both.
     create(&mut ours.driver, "on-two", json!({"0": [2]}))?;
     create(theirs, "on-one", json!({"0": [1]}))?;
     sees(theirs, &["on-two", "on-one"])?;
@@ -130,7 +133,7 @@ fn works_together(ours: &mut Setup, theirs: &mut Driver, kafka: &Node) -> Result
     let config = json!({"do": "incrementalAlterConfigs", "type": "TOPIC", "name": "on-two", "ops": [["SET", "retention.ms", "70000"]]});
     theirs.call(&config)?;
     let described = json!({"do": "describeConfigs", "type": "TOPIC", "name": "on-two"});
-    wait_until("the config on both", SEEN_LIMIT, || {
+    wait_until("the config change on both brokers", SEEN_LIMIT, || {
         [&mut ours.driver, theirs].into_iter().all(|driver| {
             let configs = driver.call(&described).unwrap_or_default();
             configs["retention.ms"]["value"] == json!("70000")
@@ -151,9 +154,9 @@ fn a_kafka_broker_follows_the_log() -> Result<()> {
     let mut kafka = second_broker(&ours.node)?;
     let mut theirs = Driver::start(kafka.bootstrap())?;
     works_together(&mut ours, &mut theirs, &kafka).with_context(|| kafka.tail())?;
-    // Kafka's broker stops and restarts: it is fenced, and then gets the changes that it missed.
+    // Stop and restart the Kafka broker. It is fenced, and then catches up on the changes that it missed.
     kafka.stop()?;
-    wait_until("one broker", SEEN_LIMIT, || {
+    wait_until("the stopped broker to be fenced", SEEN_LIMIT, || {
         let seen = ours.driver.call(&json!({"do": "describeCluster"})).unwrap_or_default();
         seen["nodes"].as_array().is_some_and(|nodes| nodes.len() == 1)
     })?;
@@ -165,7 +168,7 @@ fn a_kafka_broker_follows_the_log() -> Result<()> {
     let seen =
         theirs.call(&json!({"do": "consume", "topic": "on-two", "count": 100, "brief": true}))?;
     assert_eq!(seen["count"], json!(100));
-    // Our node, which is the controller, is killed and restarted while Kafka's broker runs.
+    // Kill and restart our node, which is the controller, while the Kafka broker keeps running.
     ours.node.kill9()?;
     ours.node.restart()?;
     create(&mut ours.driver, "after", json!({"0": [2]}))?;
@@ -181,7 +184,8 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
     found
 }
 
-/// Short segments and little retention, so that the metadata log soon begins after a snapshot.
+/// Returns options with short segments and low retention, so that the start of the metadata log is soon replaced by a
+/// snapshot.
 fn forgetful() -> NodeOptions {
     NodeOptions::default()
         .with("metadata.log.segment.ms", "200")
@@ -193,7 +197,7 @@ fn forgetful() -> NodeOptions {
 fn grow_until_the_start_is_gone(driver: &mut Driver, node: &Node) -> Result<()> {
     let first = node.data().join("__cluster_metadata-0/00000000000000000000.log");
     let mut next = 0;
-    wait_until("a log that begins behind a snapshot", SEEN_LIMIT, || {
+    wait_until("the first metadata segment to be deleted", SEEN_LIMIT, || {
         let topic = format!("many-{next:03}");
         next += 1;
         let made = driver
@@ -213,7 +217,7 @@ fn a_kafka_broker_begins_with_a_snapshot() -> Result<()> {
         ours.topic("before", 3)?;
         grow_until_the_start_is_gone(&mut ours.driver, &ours.node)?;
         let kafka = second_broker(&ours.node)?;
-        ensure!(!checkpoints(&kafka).is_empty(), "it has fetched no snapshot");
+        ensure!(!checkpoints(&kafka).is_empty(), "the broker has not fetched a snapshot");
         let mut theirs = Driver::start(kafka.bootstrap())?;
         sees(&mut theirs, &["many-000"])?;
         works_together(&mut ours, &mut theirs, &kafka).with_context(|| kafka.tail())?;
@@ -260,7 +264,7 @@ fn our_broker_lives_under_a_kafka_controller() -> Result<()> {
         Ok(())
     };
     works(&ours, "first").with_context(|| format!("{}\n{}", ours.tail(), controller.tail()))?;
-    // Kafka's broker continues from its own disk while the controller restarts.
+    // The broker resumes from its own disk after a restart, and survives a restart of the controller.
     ours.stop()?;
     ours.restart()?;
     works(&ours, "second").with_context(|| ours.tail())?;

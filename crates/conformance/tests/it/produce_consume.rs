@@ -1,4 +1,4 @@
-//! kafka-clients' producer and consumer: every codec, headers, nulls, sizes, timestamps, acks.
+//! The kafka-clients producer and consumer: every codec, headers, nulls, sizes, timestamps and acks.
 
 use std::time::{Duration, SystemTime};
 
@@ -159,7 +159,7 @@ fn timestamps_out_of_bounds_are_refused() -> Result<()> {
     let old =
         json!({"do": "produce", "topic": "bounded", "records": [{"value": "y", "timestamp": 1}]});
     let mut last = Value::Null;
-    wait_until("the broker's clock", Duration::from_secs(30), || {
+    wait_until("a LogAppendTime timestamp", Duration::from_secs(30), || {
         last = setup.call(old.clone()).unwrap_or_default();
         last[0]["timestamp"].as_i64() >= Some(now)
     })
@@ -180,9 +180,10 @@ fn an_unknown_topic_is_created_on_first_use() -> Result<()> {
     Ok(())
 }
 
-/// Returns partition and offset of each answer.
+/// Returns the partition and offset of each acknowledged record.
 fn offsets(sent: &Value) -> Vec<(i64, i64)> {
-    let answers = sent.as_array().context("answers").cloned().unwrap_or_default();
+    let answers =
+        sent.as_array().context("the result is not an array").cloned().unwrap_or_default();
     answers
         .iter()
         .map(|a| (a["partition"].as_i64().unwrap_or(-1), a["offset"].as_i64().unwrap_or(-1)))

@@ -1,5 +1,6 @@
-//! What programs rely on, one a line in `released/*/surface.txt`: commands, flags, their values, fields of JSON, keys, routes,
-//! metrics and tools. The same questions that a release was asked must find all of it in today's binary.
+//! The released interface that programs rely on, one item per line in `released/*/surface.txt`: commands, flags and
+//! their values, JSON fields, config keys, HTTP routes, metrics and tools. The probes that recorded a release must find
+//! all of it in the current binary.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use ottla_conformance::{RawClient, http};
 use ottla_testkit::{Kind, Node, NodeOptions, free_port, ottla_binary, run_bounded};
 use serde_json::Value;
 
-/// They give the node something to show.
+/// Commands that give the node some state to report.
 const PREPARATION: &str = "topic create t --config retention.ms=-1; quota alter --client-defaults --set producer_byte_rate=9999999; \
     produce t --key k --header h=v; consume t --group g --from-beginning --exit-at-end; txn fence x --yes";
 const QUESTIONS: &str = "version; doctor; topic list; topic describe t; topic create u; partition list; \
@@ -24,7 +25,7 @@ const QUESTIONS: &str = "version; doctor; topic list; topic describe t; topic cr
 const ROUTES: &str = "/metrics /metrics/raw /jolokia /jolokia/version /startupz /livez /readyz /readyz/in-sync /healthz /scrub /clients \
                       /quotas /groups/history";
 
-/// The folder of each release.
+/// Returns the directory of each recorded release.
 pub(crate) fn released() -> Result<Vec<PathBuf>> {
     let all = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("released"))?;
     let all: Vec<_> =
@@ -33,7 +34,7 @@ pub(crate) fn released() -> Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-/// Binary and folder of the release that `cargo xtask upgrade --record` asks for.
+/// Returns the binary and output directory of the release that `cargo xtask upgrade --record` is recording.
 pub(crate) fn recording() -> Option<(PathBuf, PathBuf)> {
     Some((std::env::var_os("OTTLA_UPGRADE_FROM")?.into(), std::env::var_os("OTTLA_RECORD")?.into()))
 }
@@ -54,7 +55,7 @@ fn all_that_a_release_had_is_still_there() -> Result<()> {
             .collect();
         ensure!(
             lost.is_empty(),
-            "{} had these; keep them, as aliases if need be: {lost:#?}",
+            "these items from {} are missing; keep them, as aliases if necessary: {lost:#?}",
             folder.display()
         );
         let name = folder.file_name().context("name")?.display();
@@ -66,7 +67,7 @@ fn all_that_a_release_had_is_still_there() -> Result<()> {
     Ok(())
 }
 
-/// Whether the line names a flag that works, though the help no longer shows it.
+/// Returns whether the line names a flag that still works although the help no longer lists it.
 fn is_hidden_flag(line: &str) -> bool {
     let Some(words) = line.strip_prefix("command ").filter(|words| words.contains(" -")) else {
         return false;
@@ -90,7 +91,7 @@ struct Surface {
 impl Surface {
     fn of(binary: PathBuf) -> Result<BTreeSet<String>> {
         let http = format!("127.0.0.1:{}", free_port()?);
-        // A key without effect gives `config check` a notice.
+        // A key that has no effect makes `config check` print a notice.
         let options = NodeOptions::default().with("share.coordinator.threads", "2");
         let mut node = Node::prepare(options.with("ottla.http.listener", &http))?;
         node.use_program(Some(binary.clone()));
@@ -117,7 +118,7 @@ impl Surface {
         Ok(run_bounded(&mut command, "value\n", Duration::from_secs(60))?.stdout)
     }
 
-    /// Reads the help of a command and of those below it. Flags that all commands have are noted once.
+    /// Parses the help of a command and its subcommands. Global flags are recorded only once.
     fn commands(&mut self, path: &str, global: &BTreeSet<String>) -> Result<()> {
         let help = self.run(&format!("{path} -h"))?;
         let flowing = help.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -169,7 +170,7 @@ impl Surface {
                 return all.iter().for_each(|one| self.fields(&format!("{path}[]"), one));
             }
             Value::Null => return,
-            // What the doctor has to say depends on the machine.
+            // The doctor's findings depend on the machine.
             _ if path.contains("doctor") => return,
             Value::Bool(_) => "boolean",
             Value::Number(_) => "number",

@@ -1,4 +1,5 @@
-//! Share groups with Java's KafkaShareConsumer: beside Apache Kafka, in turns with it, and while brokers die.
+//! Share groups with Java's KafkaShareConsumer: compared with Apache Kafka, alternating with it, and while brokers are
+//! killed.
 
 mod members;
 mod stuck;
@@ -32,7 +33,8 @@ fn options() -> NodeOptions {
     SETTINGS.iter().fold(NodeOptions::default(), |all, (key, value)| all.with(key, value))
 }
 
-/// Polls are offsets with their delivery counts; `null` is an admin call that has succeeded.
+/// Runs the Java driver's share group script. In its transcript, a poll is a list of offsets with delivery counts, and
+/// `null` is a successful admin call.
 fn plays_the_script(kind: Kind) -> Result<()> {
     ensure_java!();
     let node = Node::start(kind, options())?;
@@ -52,7 +54,7 @@ fn plays_the_script(kind: Kind) -> Result<()> {
     looks_after_a_group(&node)
 }
 
-/// Ottla's commands, with the group "types" of the script.
+/// Checks Ottla's group commands on the script's group "types".
 fn looks_after_a_group(node: &Node) -> Result<()> {
     let ottla = |line: &str| {
         let mut command = Command::new(ottla_binary()?);
@@ -66,7 +68,7 @@ fn looks_after_a_group(node: &Node) -> Result<()> {
     };
     let described = || ottla("group describe types");
     wait_until("an empty group", LIMIT, || described().is_ok_and(|it| it.contains("state Empty")))?;
-    // The start offset is left out: Kafka stores it one acknowledgement late.
+    // The start offset is not checked, because Kafka persists it one acknowledgement late.
     let done = described()?;
     ensure!(
         done.contains("lag 0 TOPIC PARTITION START END LAG types 0 ") && done.ends_with(" 6 0"),
@@ -76,7 +78,7 @@ fn looks_after_a_group(node: &Node) -> Result<()> {
     assert!(described()?.ends_with("types 0 4 6 2"));
     let overruled = ottla("group archive types types 0 4 --yes")
         .err()
-        .context("a record in flight")?
+        .context("archiving a record that is not in flight succeeded")?
         .to_string();
     ensure!(
         ["is not in flight", "is no Ottla"].iter().any(|why| overruled.contains(why)),
@@ -138,7 +140,8 @@ fn kafkas_tools_work_a_queue_and_read_its_records() -> Result<()> {
     Ok(())
 }
 
-/// Finds the streams group `app` as the last broker has described it, lets one more member join, and describes it.
+/// Checks that the streams group `app` is as the previous broker described it, adds one member, and returns the new
+/// description.
 fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
     let mut side = Side::enter(broker, [broker.bootstrap(); 2].map(Entrance::open))?;
     let mut ask = |line: &str| side.execute(&script::parse(line)?[0], 0);
@@ -162,7 +165,8 @@ fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
     Ok(sorted(ask(describe)?))
 }
 
-/// The brokers take turns on one directory, with the records of a share group, its coordinator, and a streams group.
+/// Kafka and Ottla take turns on one directory that holds the records of a share group, its share coordinator, and a
+/// streams group.
 #[test]
 fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
     ensure_java!();
@@ -181,7 +185,7 @@ fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
         broker.start_as(kind)?;
         let got = turn(&broker, json!({"letters": letters}))?;
         application = streams_turn(&broker, Some(&application))?;
-        // The client fetches ahead, and may have taken once more what it has just released.
+        // The client prefetches, so it may have re-acquired records that it had just released.
         let is_got = |count: &u32| {
             got == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")
         };
@@ -225,7 +229,7 @@ fn a_queue_loses_nothing_while_brokers_die_and_members_leave() -> Result<()> {
         cluster.wait_ready()?;
     }
     let last = json!({"do": "queue.state", "last": true});
-    let drained = wait_until("an empty queue", LIMIT, || {
+    let drained = wait_until("all records to be processed", LIMIT, || {
         driver.call(&last).is_ok_and(|it| it["missing"] == 0)
     });
     let state = driver.call(&last)?;

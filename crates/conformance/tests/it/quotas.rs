@@ -1,4 +1,4 @@
-//! Client quotas: they slow foreign clients down without a loss of records, and for as long as a real Kafka does.
+//! Client quotas throttle third-party clients without losing records, and for as long as Kafka does.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ const FETCH: &str = r#"Fetch 12 {"replicaId": -1, "maxWaitMs": 0, "minBytes": 1,
 const CREATE: &str = r#"CreateTopics 7 {"topics": [{"name": "q", "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000}"#;
 const PRODUCE: &str = r#"Produce 9 {"acks": 1, "timeoutMs": 20000, "topicData": [{"name": "q", "partitionData": [{"index": 0, "records": "batch:count=1,size=12000"}]}]}"#;
 
-/// A broker, and a connection that sends lines of a script.
+/// A connection that sends script requests to a broker.
 struct Asked {
     side: Side,
     number: u32,
@@ -28,15 +28,15 @@ impl Asked {
         Ok((node, Self { side, number: 0 }))
     }
 
-    /// Sends a request; `#` becomes a new number each time.
+    /// Sends a request. Each `#` is replaced with a number that is new for every request.
     fn ask(&mut self, line: &str) -> Result<Json> {
         self.number += 1;
         let steps = script::parse(&line.replace('#', &self.number.to_string()))?;
-        let step = steps.first().context("a line")?;
+        let step = steps.first().context("the script is empty")?;
         self.side.execute(step, *step.versions.start())
     }
 
-    /// Creates a topic with a batch of 12 kB.
+    /// Creates a topic and produces a 12 kB batch to it.
     fn write(&mut self) -> Result<()> {
         self.ask(CREATE)?;
         // A new topic may not have a leader yet.
@@ -46,7 +46,7 @@ impl Asked {
         })
     }
 
-    /// Sets the default quota for users without their own, or removes it.
+    /// Sets or removes the default user quota.
     fn quota(&mut self, key: &str, value: Option<f64>) -> Result<()> {
         let op = match value {
             Some(value) => format!(r#"{{"key": "{key}", "value": {value}, "remove": false}}"#),
@@ -59,10 +59,10 @@ impl Asked {
         Ok(())
     }
 
-    /// Repeats the request until its answer has a throttle time, and returns both: a quota takes effect shortly after
-    /// it is set.
+    /// Repeats the request until the response has a throttle time, and returns both. A quota takes effect only shortly
+    /// after it is set.
     fn first_wait(&mut self, line: &str) -> Result<(f64, Json)> {
-        wait_for("the quota to hold", LIMIT, || {
+        wait_for("the quota to take effect", LIMIT, || {
             let answer = self.ask(line).ok()?;
             let wait = answer["throttleTimeMs"].as_f64().filter(|wait| 0.0 < *wait)?;
             Some((wait, answer))
@@ -70,7 +70,7 @@ impl Asked {
     }
 }
 
-/// Returns the throttle time in milliseconds that each kind of quota causes on this broker.
+/// Returns the throttle time in milliseconds that each type of quota causes on this broker.
 fn waits(kind: Kind) -> Result<Vec<(&'static str, f64)>> {
     let (_node, mut asked) = Asked::start(kind)?;
     let mut waits = Vec::new();
@@ -81,16 +81,22 @@ fn waits(kind: Kind) -> Result<Vec<(&'static str, f64)>> {
     waits.push(("bytes sent", wait));
     let begun = Instant::now();
     asked.quota("producer_byte_rate", None)?;
-    ensure!(wait / 1e3 - 0.1 < begun.elapsed().as_secs_f64(), "it was heard before {wait} ms");
+    ensure!(
+        wait / 1e3 - 0.1 < begun.elapsed().as_secs_f64(),
+        "the connection was muted for less than {wait} ms"
+    );
 
-    // More than one batch but less than two.
+    // The quota covers more than one batch but less than two.
     asked.quota("consumer_byte_rate", Some(2000.0))?;
     let (wait, answer) = asked.first_wait(FETCH)?;
     waits.push(("bytes read", wait));
-    ensure!(answer["responses"] == Json::Array(Vec::new()), "records that were refused: {answer}");
+    ensure!(
+        answer["responses"] == Json::Array(Vec::new()),
+        "a throttled fetch returned records: {answer}"
+    );
     asked.quota("consumer_byte_rate", None)?;
 
-    // Less than any request takes, so that the throttle time is the longest possible one.
+    // Lower than the cost of any request, so that the throttle time is the maximum.
     asked.quota("request_percentage", Some(0.000_001))?;
     let (wait, _) = asked.first_wait(r#"Metadata 9 {"topics": []}"#)?;
     waits.push(("requests", wait));
@@ -103,10 +109,13 @@ fn waits(kind: Kind) -> Result<Vec<(&'static str, f64)>> {
         )
     };
     let (wait, answer) = asked.first_wait(&create(7))?;
-    waits.push(("partitions refused", wait));
+    waits.push(("partitions rejected", wait));
     ensure!(answer["topics"][0]["errorCode"] == 89, "{answer}");
     let (wait, answer) = asked.first_wait(&create(5))?;
-    ensure!(answer["topics"][0]["errorCode"] == 0, "an old client is not refused: {answer}");
+    ensure!(
+        answer["topics"][0]["errorCode"] == 0,
+        "an old client should not be rejected: {answer}"
+    );
     waits.push(("partitions created", wait));
     Ok(waits)
 }
@@ -119,9 +128,12 @@ fn clients_wait_for_as_long_as_with_kafka() -> Result<()> {
         println!("{what}: {kafka} ms with Kafka, {ottla} ms with Ottla");
     }
     for ((what, kafka), (_, ottla)) in kafka.iter().zip(&ottla) {
-        // Kafka also counts the headers of answers, and quota becomes free while a topic is created.
+        // Kafka also counts response headers, and quota is replenished while a topic is being created.
         let allowed = if *what == "bytes sent" || *what == "requests" { 5.0 } else { 400.0 };
-        ensure!((kafka - ottla).abs() <= allowed, "{what}: {kafka} ms and {ottla} ms");
+        ensure!(
+            (kafka - ottla).abs() <= allowed,
+            "{what}: {kafka} ms with Kafka, {ottla} ms with Ottla"
+        );
     }
     Ok(())
 }
@@ -134,23 +146,27 @@ fn javas_clients_are_slowed_down_and_lose_nothing() -> Result<()> {
     let quotas = "producer_byte_rate=100000,consumer_byte_rate=100000";
     let alter = ["--alter", "--add-config", quotas, "--entity-type", "clients", "--entity-default"];
     setup.online("kafka-configs", &alter)?;
-    // 1.5 MB: a quota's worth of ten seconds passes at once, the rest takes five seconds.
+    // 1.5 MB: ten seconds' worth of quota passes immediately, and the rest takes five seconds.
     let bootstrap = format!("bootstrap.servers={}", setup.node.bootstrap());
     let mut send = vec!["--topic", "slow", "--num-records", "150", "--record-size", "10000"];
     send.extend(["--throughput", "-1", "--print-metrics", "--command-property", &bootstrap]);
     let begun = Instant::now();
     let ran = setup.tool("kafka-producer-perf-test", &send, "")?;
     ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
-    ensure!(Duration::from_secs(4) < begun.elapsed(), "it was not slowed down:\n{}", ran.stdout);
+    ensure!(
+        Duration::from_secs(4) < begun.elapsed(),
+        "the producer was not throttled:\n{}",
+        ran.stdout
+    );
     let said = ran.stdout.lines().find(|line| line.contains("produce-throttle-time-max"));
     let said = said.with_context(|| ran.stdout.clone())?;
-    ensure!(!said.trim_end().ends_with(": 0.000"), "the producer was not told: {said}");
+    ensure!(!said.trim_end().ends_with(": 0.000"), "the producer saw no throttle time: {said}");
     let read =
         ["--topic", "slow", "--from-beginning", "--max-messages", "150", "--timeout-ms", "30000"];
     let begun = Instant::now();
     let out = setup.online("kafka-console-consumer", &read)?;
     ensure!(out.lines().count() == 150, "{} records", out.lines().count());
-    ensure!(Duration::from_secs(4) < begun.elapsed(), "the consumer was not slowed down");
+    ensure!(Duration::from_secs(4) < begun.elapsed(), "the consumer was not throttled");
     Ok(())
 }
 
@@ -165,9 +181,12 @@ fn a_batch_that_alone_is_too_much_is_read_all_the_same() -> Result<()> {
     asked.quota("consumer_byte_rate", Some(1000.0))?;
     let (wait, answer) = asked.first_wait(FETCH)?;
     ensure!(answer["responses"] != Json::Array(Vec::new()), "{answer}");
-    ensure!((2000.0..2200.0).contains(&wait), "paid for by {wait} ms");
+    ensure!((2000.0..2200.0).contains(&wait), "unexpected throttle time of {wait} ms");
     let (_, answer) = asked.first_wait(FETCH)?;
-    ensure!(answer["responses"] == Json::Array(Vec::new()), "nothing more for now: {answer}");
+    ensure!(
+        answer["responses"] == Json::Array(Vec::new()),
+        "the next fetch should be empty: {answer}"
+    );
     Ok(())
 }
 
@@ -182,13 +201,13 @@ fn an_address_gets_new_connections_at_its_rate() -> Result<()> {
         let connected = RawClient::connect(node.bootstrap());
         connected.and_then(|mut new| new.exchange(ApiKey::ApiVersions, 0, &[])).is_ok()
     };
-    wait_until("a connection to be turned away", LIMIT, || !serves_new())?;
-    // Connections that were open before are still served.
+    wait_until("a connection to be rejected", LIMIT, || !serves_new())?;
+    // Existing connections are still served.
     ensure!(!asked.ask("ApiVersions 0")?.is_string());
     wait_until("a connection to be served again", LIMIT, serves_new)
 }
 
-/// Of two users who do the same, the one with a quota waits.
+/// Of two users with the same workload, only the one with a quota is throttled.
 #[test]
 fn a_user_has_a_quota_of_its_own() -> Result<()> {
     ensure_java!();

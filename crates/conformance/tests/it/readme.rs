@@ -1,8 +1,9 @@
-//! Types the commands of documents for new users into a shell: `docs/five-minutes.md`, `docs/queues.md` and
-//! `docs/running-a-cluster.md`, whose printed output must be what the commands return.
+//! Runs the commands from the introductory documents in a shell: `docs/five-minutes.md`, `docs/queues.md` and
+//! `docs/running-a-cluster.md`. The output shown there must match the actual output.
 //!
-//! What Kafka's tools print is in `readme/kafka.txt`; `UPDATE_EXPECT=1` writes it and the pages. Words that differ from run to run (ids, times, free space) are replaced by names. Only the ports differ from those in
-//! the documents.
+//! The output of Kafka's tools is in `readme/kafka.txt`. `UPDATE_EXPECT=1` rewrites that file and the pages. Values
+//! that differ between runs (ids, times, free space) are replaced with placeholders. Only the ports differ from the
+//! documents.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -18,22 +19,22 @@ use ottla_testkit::{
 
 const PAGE: &str = include_str!("../../../../docs/five-minutes.md");
 const TOUR: &str = "## With Kafka's tools";
-/// What the page has done before: Kafka's tools show these topics and groups.
+/// The page's earlier commands, which create the topics and groups that Kafka's tools show.
 const BEFORE: [&str; 3] = [
     "ottla topic create orders --partitions 3",
     "printf 'k1:one\\nk2:two\\n' | ottla produce orders --key-separator :",
     "ottla consume orders --group readers --from-beginning --exit-at-end",
 ];
 const LIMIT: Duration = Duration::from_secs(90);
-/// Ottla's defaults, which are set here so that the ports can be replaced by free ones.
+/// Ottla's defaults, set explicitly so that the ports can be replaced with free ones.
 const ONE_NODE: &[(&str, &str)] = &[
     ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
     ("KAFKA_OTTLA_HTTP_LISTENER", "127.0.0.1:9404"),
 ];
 const HEALTH: &str = "ottla cluster health";
-/// Exit codes of [`HEALTH`] when something is wrong, and when no broker answers.
+/// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
 const NOT_YET: [Option<i32>; 2] = [Some(10), Some(4)];
-/// The longest until a cluster is in the state that a page shows.
+/// The timeout for a cluster to reach the state that a page shows.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 #[test]
@@ -51,7 +52,7 @@ fn the_tour_with_kafkas_tools() -> Result<()> {
 #[test]
 fn the_page_of_five_minutes_is_what_a_newcomer_sees() -> Result<()> {
     if let Err(why) = Command::new("curl").arg("--version").output() {
-        note_skip("the page of five minutes", "curl", &why.to_string());
+        note_skip("the five-minute guide", "curl", &why.to_string());
         return Ok(());
     }
     types_page("../../docs/five-minutes.md", Desk::empty(&[9092, 9093, 9404], ONE_NODE)?)
@@ -68,7 +69,7 @@ fn the_page_of_clusters_is_what_an_operator_sees() -> Result<()> {
     types_page("../../docs/running-a-cluster.md", Desk::empty(&ports, &[])?)
 }
 
-/// Types the commands of a page and compares their output with the page.
+/// Runs the commands on a page and compares their output with the page.
 fn types_page(path: &str, mut desk: Desk) -> Result<()> {
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?;
     let mut seen = String::new();
@@ -106,22 +107,22 @@ fn types_page(path: &str, mut desk: Desk) -> Result<()> {
     agrees_with(&seen, path)
 }
 
-/// Compares the output with the committed file; `UPDATE_EXPECT=1` writes the file.
+/// Compares the output with the committed file. `UPDATE_EXPECT=1` rewrites the file.
 fn agrees_with(seen: &str, file: &str) -> Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, seen)?;
     }
     let expected = std::fs::read_to_string(&path).context(
-        "UPDATE_EXPECT=1 cargo test -p ottla-conformance --test it readme writes what is seen",
+        "run UPDATE_EXPECT=1 cargo test -p ottla-conformance --test it readme to create the file",
     )?;
-    assert_eq!(seen, expected, "UPDATE_EXPECT=1 writes {file} again");
+    assert_eq!(seen, expected, "run with UPDATE_EXPECT=1 to rewrite {file}");
     Ok(())
 }
 
-/// Commands with Kafka's tools: beside a running node, and after it has stopped.
+/// Returns the commands that use Kafka's tools: those for a running node, and those for a stopped node.
 fn tour() -> Result<[Vec<&'static str>; 2]> {
-    let (_, tour) = PAGE.split_once(TOUR).context("the page has a part with Kafka's tools")?;
+    let (_, tour) = PAGE.split_once(TOUR).context("the page has no section on Kafka's tools")?;
     let tour = tour.split("\n## ").next().unwrap_or_default();
     let blocks: Vec<Vec<&str>> = tour
         .split("```sh\n")
@@ -130,19 +131,21 @@ fn tour() -> Result<[Vec<&'static str>; 2]> {
         .map(|b| b.lines().collect())
         .collect();
     ensure!(blocks.iter().flatten().all(|command| is_kafkas(command)));
-    <[Vec<&str>; 2]>::try_from(blocks).ok().context("one block for each state of the node")
+    <[Vec<&str>; 2]>::try_from(blocks)
+        .ok()
+        .context("expected two code blocks, for a running and a stopped node")
 }
 
 fn is_kafkas(command: &str) -> bool {
     command.contains("kafka-")
 }
 
-/// A shell in a folder, with `ottla` and Kafka's scripts on its path.
+/// A shell in a working directory, with `ottla` and Kafka's scripts on its `PATH`.
 struct Desk {
     shell: Shell,
-    /// The shell's folder.
+    /// The shell's working directory.
     place: PathBuf,
-    /// Ports in the documents, with the free ports that replace them.
+    /// The ports in the documents, each with the free port that replaces it.
     ports: Vec<(u16, u16)>,
     programs: Folder,
     node: Option<Node>,
@@ -150,7 +153,7 @@ struct Desk {
 }
 
 impl Desk {
-    /// Starts a shell in the folder of a running node.
+    /// Starts a shell in the directory of a running node.
     fn beside_a_node() -> Result<Self> {
         let node = Node::start(Kind::Ottla, NodeOptions::default())?;
         let port = node.bootstrap().rsplit(':').next().context("port")?.parse()?;
@@ -159,7 +162,7 @@ impl Desk {
         Ok(desk)
     }
 
-    /// Starts a shell in an empty folder, without a node.
+    /// Starts a shell in an empty directory, without a node.
     fn empty(ports: &[u16], exports: &[(&str, &str)]) -> Result<Self> {
         let folder = Folder::new("desk")?;
         let ports = ports.iter().map(|port| free_port().map(|real| (*port, real)));
@@ -185,11 +188,11 @@ impl Desk {
     }
 
     fn stop_node(&mut self) -> Result<()> {
-        self.node.as_mut().context("a node")?.stop()?;
+        self.node.as_mut().context("no node is running")?.stop()?;
         Ok(())
     }
 
-    /// Types commands; returns them with their visible output.
+    /// Runs commands and returns a transcript of them and their output.
     fn shows(&mut self, commands: impl IntoIterator<Item = impl AsRef<str>>) -> Result<String> {
         let mut seen = String::new();
         for command in commands {
@@ -199,8 +202,7 @@ impl Desk {
         Ok(seen)
     }
 
-    /// Does the same as [`Self::types`], but repeats a check of the cluster's health until its output is the expected
-    /// one, as a person would.
+    /// Like [`Self::types`], but repeats a cluster health check until it prints the expected output, as a user would.
     fn sees(&mut self, command: &str, expected: &str) -> Result<String> {
         let mut seen = self.types(command)?;
         if command == HEALTH && seen != expected {
@@ -208,26 +210,27 @@ impl Desk {
                 seen = self.types(command).unwrap_or_else(|error| error.to_string());
                 seen == expected
             };
-            // If it never is, the comparison with the page fails.
-            let _ = wait_until("the cluster to be as expected", PATIENCE, again);
+            // On a timeout, the comparison with the page fails later.
+            let _ = wait_until("the expected cluster health", PATIENCE, again);
         }
         Ok(seen)
     }
 
-    /// Types a command, which must succeed; returns its visible output.
+    /// Runs a command, which must succeed, and returns its normalized output.
     fn types(&mut self, command: &str) -> Result<String> {
         for word in command.split_whitespace().filter(|w| w.ends_with(".sh") && !w.contains('/')) {
             self.provide(word)?;
         }
         let mut line = self.real(command);
         if command.contains("--config") {
-            // With the documented ports `OTTLA_BROKERS` is not set, and the address comes from the configuration.
+            // With the documented ports, `OTTLA_BROKERS` would not be set and the address would come from the config
+            // file.
             line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
         }
         let ran = self.shell.types(&line, LIMIT)?;
         ensure!(
             ran.code == Some(0) || command == HEALTH && NOT_YET.contains(&ran.code),
-            "{command}\nended with {:?}\n{}{}\n{}",
+            "{command}\nexited with {:?}\n{}{}\n{}",
             ran.code,
             ran.stdout,
             ran.stderr,
@@ -236,24 +239,25 @@ impl Desk {
         self.gives_time(command)?;
         // Kafka's tools log to stderr.
         let complaints = if is_kafkas(command) { "" } else { &ran.stderr };
-        // A command prints what it waits for only on a slow machine.
+        // Progress notes while waiting appear only on a slow machine.
         let complaints =
             complaints.split_inclusive('\n').filter(|line| !line.starts_with("still "));
         let output = self.written(&format!("{}{}", ran.stdout, complaints.collect::<String>()));
         let mut lines = with_room(output.lines().map(steady));
         if command.contains("consume") && !command.contains("consumer-groups") {
-            // The order of the partitions is not defined.
+            // The order of partitions is undefined.
             lines.sort();
         }
         Ok(lines.iter().map(|line| format!("{}\n", line.trim_end())).collect())
     }
 
-    /// Waits until a started node answers or a killed one has ended: a person types more slowly than that takes.
+    /// Waits until a started node responds or a killed node has exited, which takes less time than a user needs to
+    /// type.
     fn gives_time(&mut self, command: &str) -> Result<()> {
         if command.ends_with('&') {
             let port = self.ports.first().context("port")?.1;
             let answers = || answers_api_versions(&format!("127.0.0.1:{port}"), LIMIT);
-            wait_until("the node to answer", LIMIT, answers)?;
+            wait_until("the node to respond", LIMIT, answers)?;
         }
         if let Some(how) = command.strip_prefix("kill ") {
             let (process, expected) = match how.strip_prefix("-9 ") {
@@ -261,19 +265,23 @@ impl Desk {
                 None => (how, 0),
             };
             let ended = self.shell.types(&format!("wait {process}"), LIMIT)?;
-            ensure!(ended.code == Some(expected), "{command}: it ended with {:?}", ended.code);
+            ensure!(
+                ended.code == Some(expected),
+                "{command}: the process exited with {:?}",
+                ended.code
+            );
         }
         Ok(())
     }
 
-    /// Replaces the documents' ports by the free ones.
+    /// Replaces the documented ports with the free ones.
     fn real(&self, text: &str) -> String {
         self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
             text.replace(&format!(":{written}"), &format!(":{real}"))
         })
     }
 
-    /// Replaces the free ports by the documents' ones.
+    /// Replaces the free ports with the documented ones.
     fn written(&self, text: &str) -> String {
         let text = self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
             text.replace(&format!(":{real}"), &format!(":{written}"))
@@ -281,7 +289,7 @@ impl Desk {
         text.replace(&self.place.display().to_string(), "FOLDER")
     }
 
-    /// Writes one of Kafka's scripts, which starts its main class with the fetched jars.
+    /// Writes a stand-in for one of Kafka's scripts, which runs its main class with the downloaded jars.
     fn provide(&self, script: &str) -> Result<()> {
         let class = tool_class(script.trim_end_matches(".sh"))?;
         let jars = Java::find()?.class_path(&[]);
@@ -294,8 +302,8 @@ impl Desk {
     }
 }
 
-/// Changes the doctor's warning about a nearly full disk to its line for enough space: documents do not depend on the
-/// test machine's disk.
+/// Rewrites the doctor's low-disk-space warning to its OK line, so that the documents do not depend on the test
+/// machine's disk.
 fn with_room(lines: impl Iterator<Item = String>) -> Vec<String> {
     const LITTLE: &str = "warning log directories ";
     let mut kept = Vec::new();
@@ -320,7 +328,7 @@ fn a_disk_with_little_room_reads_like_one_with_room() {
     assert_eq!(lines(roomy).join("\n"), roomy);
 }
 
-/// Replaces the parts of a line that differ from run to run.
+/// Replaces the parts of a line that differ between runs with placeholders.
 fn steady(line: &str) -> String {
     let words: Vec<&str> = line.split_inclusive([' ', '\t', ',']).collect();
     let mut steady = String::new();
@@ -342,7 +350,7 @@ fn steady(line: &str) -> String {
     steady
 }
 
-/// Whether a word is a random UUID as Kafka writes it.
+/// Returns whether a word is a random UUID in Kafka's format.
 fn is_id(word: &str) -> bool {
     word.len() == 22
         && word.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')

@@ -1,7 +1,7 @@
-//! Every API, asked for by six kinds of client, of Apache Kafka 4.3.1 and of Ottla with the same ACLs.
+//! Sends every API from six kinds of client to Apache Kafka 4.3.1 and to Ottla, with the same ACLs.
 //!
-//! `table` has the requests and the rights that they need, `outcome` says what is compared. What may differ stands in
-//! `REASONS`; a reason without a difference is a failure too.
+//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. Allowed
+//! differences are in `REASONS`. A reason that matches no difference also fails the test.
 
 mod kept;
 mod outcome;
@@ -18,14 +18,14 @@ use serde_json::{Value as Json, json};
 
 use table::Request;
 
-/// Why outcomes differ: the beginning of a cell's name, and the reason.
+/// Allowed differences: a prefix of the cell name, and the reason.
 const REASONS: &[(&str, &str)] =
     &[("@Vote", OWN_QUORUM), ("@BeginQuorumEpoch", OWN_QUORUM), ("@EndQuorumEpoch", OWN_QUORUM)];
-const OWN_QUORUM: &str = "controllers of one quorum have messages of their own";
+const OWN_QUORUM: &str = "the controllers of a quorum use implementation-specific messages";
 
-/// Who asks: a client without a login, a user without rights, one with those that the API needs, one that has them and is
-/// denied them too, a super user, and a broker at the listener for brokers. The third and the fourth are others for each
-/// request.
+/// The clients: an unauthenticated client, a user without ACLs, a user with the ACLs that the API needs, a user who has
+/// both allow and deny ACLs for them, a super user, and a broker on the inter-broker listener. The third and fourth are
+/// different users for each request.
 const CLIENTS: [&str; 6] = ["anonymous", "stranger", "may", "denied", "root", "broker"];
 const MAY: usize = 2;
 const DENIED: usize = 3;
@@ -33,14 +33,14 @@ const DENIED: usize = 3;
 const PASSWORD: &str = "hush";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// One request, and the number that its users have in their names.
+/// One request, and the number in the names of its users.
 struct Row {
     number: usize,
     api: ApiKey,
     request: Request,
 }
 
-/// One request of one client.
+/// The outcome of one request from one client.
 struct Cell {
     name: String,
     outcome: String,
@@ -55,7 +55,7 @@ fn clients_may_do_what_kafka_lets_them() -> Result<()> {
         let ottla = ask_all(Kind::target(), &rows);
         (kafka.join(), ottla)
     });
-    let kafka = kafka.ok().context("the thread that asks Kafka has panicked")??;
+    let kafka = kafka.ok().context("the Kafka thread panicked")??;
     let ottla = ottla?;
     let mut used = BTreeSet::new();
     let mut different = Vec::new();
@@ -76,9 +76,9 @@ fn clients_may_do_what_kafka_lets_them() -> Result<()> {
     let idle: Vec<_> = REASONS.iter().filter(|(cells, _)| !used.contains(cells)).collect();
     ensure!(
         idle.is_empty() || Kind::target() == Kind::Kafka,
-        "reasons without a difference: {idle:?}"
+        "reasons that match no difference: {idle:?}"
     );
-    // Otherwise the rights of the table are not those that the request needs.
+    // The allowed and the denied client must get different outcomes, or the table lists the wrong permissions.
     let answers = kafka.chunks(CLIENTS.len()).zip(&rows);
     let idle: Vec<_> = answers
         .filter(|(cells, row)| {
@@ -86,7 +86,7 @@ fn clients_may_do_what_kafka_lets_them() -> Result<()> {
         })
         .map(|(cells, _)| format!("{}: {}", cells[MAY].name, cells[MAY].outcome))
         .collect();
-    ensure!(idle.is_empty(), "rights that change nothing:\n{}", idle.join("\n"));
+    ensure!(idle.is_empty(), "permissions that have no effect:\n{}", idle.join("\n"));
     Ok(())
 }
 
@@ -95,7 +95,7 @@ fn rows() -> Vec<Row> {
     all.enumerate().map(|(number, (api, request))| Row { number, api, request }).collect()
 }
 
-/// Starts a node with the users and ACLs of all rows, and sends every request by every client.
+/// Starts a node with the users and ACLs of all rows, and sends every request from every client.
 fn ask_all(kind: Kind, rows: &[Row]) -> Result<Vec<Cell>> {
     let mut options = options(rows.len());
     options.listeners = vec!["LOGIN", "BROKERS"];
@@ -109,7 +109,7 @@ fn ask_all(kind: Kind, rows: &[Row]) -> Result<Vec<Cell>> {
     let mut side = Side::enter(&node, [entrance(users, "root"), entrance(&controller, "root")])?;
     run(&mut side, &preparation()).with_context(|| node.tail())?;
     run(&mut side, &format!("CreateAcls 3 {}", json!({"creations": acls(rows)})))?;
-    // The last ACL is in force at both ends.
+    // Wait until the last ACL is in effect on both the broker and the controller.
     side.change_client(entrance(users, "ready"), false)?;
     side.change_client(entrance(&controller, "ready"), true)?;
     let ask = "DescribeAcls 3 {\"resourceTypeFilter\": 1, \"patternTypeFilter\": 1, \"resourceNameFilter\": null, \
@@ -151,7 +151,7 @@ fn ask_all(kind: Kind, rows: &[Row]) -> Result<Vec<Cell>> {
 }
 
 impl Row {
-    /// The request as a line of a script.
+    /// Returns the request as a script line.
     fn line(&self, client: &str) -> String {
         let line = self.request.line.replace("{who}", client);
         match line.strip_prefix('@') {
@@ -161,7 +161,7 @@ impl Row {
     }
 }
 
-/// Executes a script and returns the last answer.
+/// Executes a script and returns the last response.
 fn run(side: &mut Side, text: &str) -> Result<Json> {
     let mut last = Json::Null;
     for step in script::parse(text)? {
@@ -195,14 +195,14 @@ fn options(rows: usize) -> NodeOptions {
         .with("share.coordinator.state.topic.num.partitions", "1")
         .with("group.consumer.assignment.interval.ms", "0")
         .with("group.share.assignment.interval.ms", "0")
-        // Members send one heartbeat only.
+        // Members send only one heartbeat.
         .with("group.consumer.max.session.timeout.ms", "600000")
         .with("group.consumer.session.timeout.ms", "600000")
         .with("group.share.max.session.timeout.ms", "600000")
         .with("group.share.session.timeout.ms", "600000")
 }
 
-/// The ACLs of all rows, those of brokers, and the one that says that all are in force.
+/// Returns the ACLs for all rows, the broker's ACL, and a final ACL that signals that all are in effect.
 fn acls(rows: &[Row]) -> Vec<Json> {
     let acl = |user: &str, (operation, kind, name): table::Right, permission: i8| {
         json!({
@@ -228,7 +228,8 @@ fn acls(rows: &[Row]) -> Vec<Json> {
     all
 }
 
-/// Topics, groups, transactional ids and a token for the requests of the table, made by a super user.
+/// Returns the script with which a super user creates the topics, groups, transactional ids and token for the table's
+/// requests.
 fn preparation() -> String {
     let own = |kind: &str| CLIENTS.map(|client| format!("{kind}-{client}"));
     let shared = |names: [&str; 2]| names.map(str::to_owned);
@@ -267,7 +268,7 @@ fn preparation() -> String {
     lines.join("\n") + "\n" + MEMBER_AND_TOKEN
 }
 
-/// A share group whose state is initialized, for which the broker needs its own ACL.
+/// Creates a share group with initialized state, for which the broker needs its own ACL.
 const SHARE_GROUP: &str = r#"
 ShareGroupHeartbeat 1 {"groupId": "share", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
   until errorCode = 0
@@ -275,7 +276,7 @@ DescribeShareGroupOffsets 0 {"groups": [{"groupId": "share", "topics": null}]}
   until groups[0].topics[0].topicName = "t"
 "#;
 
-/// A member of a consumer group that has a partition, and a token whose owner has no other.
+/// Creates a consumer group member with an assigned partition, and a token whose owner has no other token.
 const MEMBER_AND_TOKEN: &str = r#"
 ConsumerGroupHeartbeat 1 {"groupId": "new", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "rebalanceTimeoutMs": 60000, "subscribedTopicNames": ["t"], "topicPartitions": []}
   until errorCode = 0

@@ -1,4 +1,4 @@
-//! Our own client, with the same steps against Ottla and against Apache Kafka.
+//! Ottla's Rust client, running the same steps against Ottla and against Apache Kafka.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use serde_json::json;
 const LIMIT: Duration = Duration::from_secs(90);
 const MOMENT: Duration = Duration::from_millis(10);
 
-/// The address of a cluster.
+/// The bootstrap address of a cluster.
 #[derive(Clone, Copy)]
 struct At<'a>(&'a str);
 
@@ -50,7 +50,7 @@ impl At<'_> {
         })
     }
 
-    /// Its batches have at most 2,000 bytes.
+    /// Creates a topic that accepts batches of at most 2,000 bytes.
     async fn topic(self, name: &str, partitions: u32) -> Result<()> {
         let configs = vec![("max.message.bytes".into(), "2000".into())];
         let topic = NewTopic {
@@ -64,7 +64,7 @@ impl At<'_> {
         Ok(client.topic(name, true).await.map(drop)?)
     }
 
-    /// The committed values of partition 0.
+    /// Returns the committed values in partition 0.
     async fn values(self, topic: &str) -> Result<Vec<u32>> {
         let (client, settings) = self.with("")?;
         let (mut consumer, mut all) = (Consumer::new(client, settings.consumer), Vec::new());
@@ -123,7 +123,8 @@ async fn transactions(at: At<'_>, topic: &str) -> Result<()> {
     producer
         .send(topic, OutgoingRecord { value: Some(vec![0; 3000].into()), ..Default::default() })
         .await?;
-    let refused = producer.commit().await.err().context("a part has failed, and it commits")?;
+    let refused =
+        producer.commit().await.err().context("the commit succeeded although a send failed")?;
     ensure!(
         matches!(refused, ClientError::MustAbort(_))
             && refused.code() == Some(ErrorCode::MessageTooLarge),
@@ -144,12 +145,12 @@ async fn transactions(at: At<'_>, topic: &str) -> Result<()> {
     send(&mut producer, topic, 7..8).await?;
     producer.flush().await;
     at.producer(&keys)?.prepare(topic).await?;
-    ensure!(producer.commit().await.is_err(), "a fenced producer commits");
+    ensure!(producer.commit().await.is_err(), "a fenced producer committed");
     assert_eq!(at.values(topic).await?, [0, 1, 6]);
     Ok(())
 }
 
-/// A second member comes and goes; no record is read twice.
+/// A second member joins and leaves. No record is consumed twice.
 async fn rebalances(at: At<'_>, topic: &str, keys: &str) -> Result<()> {
     at.topic(topic, 4).await?;
     let (mut producer, mut seen, mut fewest) = (at.producer("")?, BTreeSet::new(), 4);
@@ -166,13 +167,13 @@ async fn rebalances(at: At<'_>, topic: &str, keys: &str) -> Result<()> {
             for member in &mut members {
                 ensure!(
                     member.poll(MOMENT).await?.into_iter().all(|record| seen.insert(record.value)),
-                    "read twice"
+                    "a record was consumed twice"
                 );
             }
             fewest = if first == 0 { 4 } else { fewest.min(members[0].positions().count()) };
         }
     }
-    ensure!(keys.is_empty() || fewest == 2, "the first member had {fewest} partitions for a time");
+    ensure!(keys.is_empty() || fewest == 2, "the first member temporarily had {fewest} partitions");
     Ok(())
 }
 
@@ -187,7 +188,7 @@ async fn patterns(at: At<'_>, name: &str, keys: &str) -> Result<()> {
         settings.group,
     );
     at.topic(&format!("{name}-11"), 1).await?;
-    // A coordinator looks for new topics only every ten seconds.
+    // The coordinator matches patterns against new topics only every ten seconds.
     for count in 1..=if name == "consumer" { 1 } else { 2 } {
         at.topic(&format!("{name}-{count}"), 1).await?;
         while member.positions().count() != count {
@@ -198,7 +199,7 @@ async fn patterns(at: At<'_>, name: &str, keys: &str) -> Result<()> {
     Ok(())
 }
 
-/// First ours leads the group, then Java's.
+/// Our member leads the group first, then the Java member.
 async fn cooperates_with_java(at: At<'_>, driver: &mut Driver) -> Result<()> {
     const STICKY: &str = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     at.topic("mixed", 4).await?;

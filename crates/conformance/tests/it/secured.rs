@@ -1,5 +1,5 @@
-//! Kafka's tools with TLS and a password, at one configuration that Kafka and Ottla both start from.
-#![allow(clippy::disallowed_methods, reason = "it writes the files that the tools read")]
+//! Kafka's tools with TLS and password authentication, using one config that both Kafka and Ottla start from.
+#![allow(clippy::disallowed_methods, reason = "the test writes the files that the tools read")]
 
 use std::fs;
 use std::time::Duration;
@@ -12,12 +12,13 @@ const LIMIT: Duration = Duration::from_secs(60);
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
-/// A store of the crate `tls`; every password is `secret`.
+/// Returns the path of a test key store in the `tls` crate. Every password is `secret`.
 fn store(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// A node with a protected listener `SECURE` beside the open one, for the users `ada` and `bob`.
+/// Returns options for a node with a SASL_SSL listener `SECURE`, for the users `ada` and `bob`, next to the plaintext
+/// listener.
 pub(crate) fn options() -> NodeOptions {
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SASL_SSL";
     let mut options = NodeOptions::default()
@@ -35,7 +36,7 @@ pub(crate) fn options() -> NodeOptions {
     options
 }
 
-/// Settings with which a client logs in there, each with a prefix.
+/// Returns the client properties for authenticating on that listener, each with `prefix`.
 pub(crate) fn settings(prefix: &str, mechanism: &str, login: &str) -> String {
     let trust = store("trust.jks");
     let settings = [
@@ -48,7 +49,7 @@ pub(crate) fn settings(prefix: &str, mechanism: &str, login: &str) -> String {
     settings.iter().map(|(key, value)| format!("{prefix}{key}={value}\n")).collect()
 }
 
-/// As [`settings`], for the user `bob`.
+/// Like [`settings`], for the user `bob`.
 pub(crate) fn settings_of_bob(prefix: &str) -> String {
     settings(prefix, "PLAIN", &format!("{PLAIN} username=\"bob\" password=\"b=b\";"))
 }
@@ -86,7 +87,7 @@ fn kafkas_tools_log_in_over_tls() -> Result<()> {
         let said = format!("{}{}", ran.stdout, ran.stderr);
         let expected = "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256";
         ensure!(ran.code == Some(1) && said.contains(expected), "{kind:?}: {said}");
-        wait_until("the node to be there still", LIMIT, || {
+        wait_until("the node to keep serving requests", LIMIT, || {
             run_tool("kafka-topics", &[&at[..], &["--command-config", &ada, "--list"]].concat(), "")
                 .is_ok_and(|ran| ran.stdout.contains('t'))
         })?;
@@ -94,8 +95,8 @@ fn kafkas_tools_log_in_over_tls() -> Result<()> {
     Ok(())
 }
 
-/// A node of a cluster in which nodes log in at each other, and clients have rights. The open listener is for the
-/// administrator.
+/// Returns options for a cluster node with authentication between nodes and ACLs for clients. The plaintext listener is
+/// for the administrator.
 fn member(id: &str) -> NodeOptions {
     let broker = format!("{PLAIN} username=\"broker\" password=\"b\" user_broker=\"b\";");
     let mut options = NodeOptions::default()
@@ -124,7 +125,7 @@ fn member(id: &str) -> NodeOptions {
     options
 }
 
-/// Users, rights and forwarded requests mean the same on both kinds of nodes, whichever has the controller.
+/// Users, ACLs and forwarded requests behave the same on Kafka and Ottla nodes, whichever is the controller.
 #[test]
 fn kafkas_nodes_and_ours_share_a_secured_cluster() -> Result<()> {
     ensure_java!();
@@ -161,7 +162,7 @@ fn kafkas_nodes_and_ours_share_a_secured_cluster() -> Result<()> {
             let as_ada = |tool: &str, words: &[&str], stdin: &str| {
                 run(tool, address, &[&["--command-config", ada], words].concat(), stdin)
             };
-            wait_until("the user and its rights", LIMIT, || {
+            wait_until("the user and ACLs to propagate", LIMIT, || {
                 let listed = as_ada("kafka-topics", &["--list"], "");
                 listed.is_ok_and(|ran| ran.code == Some(0) && ran.stdout.trim() == "t")
             })
@@ -169,14 +170,14 @@ fn kafkas_nodes_and_ours_share_a_secured_cluster() -> Result<()> {
             let acks = ["--topic", "t", "--command-property", "acks=all"];
             let ran = as_ada("kafka-console-producer", &acks, &format!("{name}\n"))?;
             ensure!(ran.code == Some(0), "{pair}: {}{}", ran.stdout, ran.stderr);
-            // The broker that is asked forwards this with the name of the user.
+            // The broker forwards this request with the user's principal.
             let mine = format!("of-{name}");
             let create = ["--create", "--topic", &mine];
             let ran = as_ada("kafka-topics", &create, "")?;
             let said = format!("{}{}", ran.stdout, ran.stderr);
             ensure!(ran.code == Some(1) && said.contains("uthorization"), "{pair}: {said}");
             must("kafka-acls", &[&grant[..], &[&mine, "--operation", "Create"]].concat())?;
-            wait_until("the right to create", LIMIT, || {
+            wait_until("the Create ACL to propagate", LIMIT, || {
                 as_ada("kafka-topics", &create, "").is_ok_and(|ran| ran.code == Some(0))
             })
             .with_context(|| pair.clone())?;

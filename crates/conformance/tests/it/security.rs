@@ -1,5 +1,5 @@
-//! Security across restarts, waits and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka` a real Kafka is the control,
-//! except in the tests that name Ottla: there it is stricter than Kafka.
+//! Security across restarts, delayed requests and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka`, a real Kafka
+//! serves as the control, except in tests with Ottla in their name, where Ottla is stricter than Kafka.
 
 mod certificates;
 mod listeners;
@@ -21,7 +21,7 @@ const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule req
 const PASSWORD: &str = "hush";
 const USERS_JAAS: &str = "listener.name.users.plain.sasl.jaas.config";
 
-/// Resource types, operations and permissions, by their codes.
+/// Wire codes of resource types, operations and permission types.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
@@ -29,7 +29,8 @@ const READ: i8 = 3;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// A node with an authorizer. Its usual listener is for the super user; `ada` and `eve` authenticate at `USERS`.
+/// Returns options for a node with an authorizer. The default listener is for the super user; `ada` and `eve`
+/// authenticate on `USERS`.
 fn options() -> NodeOptions {
     NodeOptions { listeners: vec!["USERS"], ..NodeOptions::default() }
         .with(
@@ -42,7 +43,7 @@ fn options() -> NodeOptions {
         .with("super.users", "User:ANONYMOUS")
 }
 
-/// A client that authenticates with PLAIN at an address, or is anonymous there.
+/// Connects to an address, authenticating with PLAIN if `user` is given and anonymously otherwise.
 fn client(node: &Node, address: &str, user: Option<&str>) -> Result<Side> {
     let login = user.map(|user| (user.to_owned(), PASSWORD.to_owned()));
     Side::enter(
@@ -88,7 +89,7 @@ fn delete_acls_of(admin: &mut Side, user: &str) -> Result<()> {
     run(admin, &format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
 }
 
-/// Sets dynamic configs of a broker; returns the error message, if there is an error.
+/// Sets dynamic broker configs. Returns the error message on failure.
 fn alter(admin: &mut Side, broker: usize, configs: &[(&str, &str)]) -> Result<Option<String>> {
     let set = |(name, value): &(_, _)| json!({"name": name, "configOperation": 0, "value": value});
     let configs = Vec::from_iter(configs.iter().map(set));
@@ -96,6 +97,6 @@ fn alter(admin: &mut Side, broker: usize, configs: &[(&str, &str)]) -> Result<Op
         json!({"resourceType": 4, "resourceName": broker.to_string(), "configs": configs});
     let response =
         run(admin, &format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})))?;
-    let result = response["responses"].get(0).context("a result")?;
+    let result = response["responses"].get(0).context("the response has no result")?;
     Ok((result["errorCode"] != 0).then(|| result["errorMessage"].to_string()))
 }

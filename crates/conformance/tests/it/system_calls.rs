@@ -1,4 +1,4 @@
-//! Counts the system calls of the real binary for one request, in its steady state.
+//! Counts the real binary's system calls per request in steady state.
 //!
 //! `crates/broker/tests/counts.rs` counts its allocations.
 
@@ -14,9 +14,9 @@ use ottla_testkit::{Kind, Node, NodeOptions, system_calls};
 use ottla_types::Timestamp;
 
 const COUNTED: u64 = 500;
-/// One call each to wait for the socket, to receive, for the file, and to answer.
+/// One call each to poll the socket, receive the request, access the file and send the response.
 const MOST: f64 = 4.0;
-/// Other calls, as a mean for each request: timers, and occasional contention between two threads.
+/// The allowance for other calls, averaged per request: timers and occasional contention between two threads.
 const BESIDES: f64 = 0.25;
 
 #[test]
@@ -38,15 +38,15 @@ fn a_request_takes_four_calls() -> Result<()> {
             return Err(error).context(what.to_owned());
         }
         let each = calls.values().sum::<u64>() as f64 / COUNTED as f64;
-        println!("{what}: {each:.2} calls a request: {calls:?}");
-        ensure!(each <= MOST + BESIDES, "{what}: {each:.2} calls a request: {calls:?}");
+        println!("{what}: {each:.2} calls per request: {calls:?}");
+        ensure!(each <= MOST + BESIDES, "{what}: {each:.2} calls per request: {calls:?}");
         Ok(())
     };
     check("produce", ApiKey::Produce, 9, &produce)?;
     check("fetch", ApiKey::Fetch, 12, &fetch)
 }
 
-/// One batch of 16 KiB, acks=1.
+/// Encodes a Produce request with one 16 KiB batch and acks=1.
 fn produce() -> Result<Bytes> {
     let now = Timestamp(i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?);
     let mut builder = BatchBuilder::new(Compression::None);
@@ -69,7 +69,7 @@ fn produce() -> Result<Bytes> {
     Ok(encode_to_bytes(&request, 9)?)
 }
 
-/// Fetches the first of those batches; offset 0 is a record that was written before them.
+/// Encodes a Fetch request for the first of those batches. Offset 0 is a record that was written before them.
 fn fetch() -> Result<Bytes> {
     let partition = FetchPartition {
         fetch_offset: 1,

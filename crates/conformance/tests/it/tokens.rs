@@ -1,5 +1,6 @@
-//! OAUTHBEARER with signed tokens: Kafka's client and ours, at Kafka and at Ottla, with one configuration for each side.
-#![allow(clippy::disallowed_methods, reason = "it writes the files that the tools read")]
+//! OAUTHBEARER with signed tokens: Kafka's client and ours, each against Kafka and against Ottla, with one config per
+//! side.
+#![allow(clippy::disallowed_methods, reason = "the test writes the files that the tools read")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,10 +22,10 @@ use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
-/// Flags for a small virtual machine.
+/// Flags for a small JVM.
 const SMALL: [&str; 3] = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
-/// Addresses of an identity provider, and its name in tokens.
+/// An identity provider's endpoints and issuer name.
 struct Provider {
     keys: String,
     token: String,
@@ -36,7 +37,7 @@ impl Provider {
         Self { keys: provider.keys_url(), token: provider.token_url(), name: "test".to_owned() }
     }
 
-    /// What Kafka 4 wants beside its configuration: the addresses that this may name.
+    /// Returns the JVM flag that Kafka 4 requires to allow the URLs in its config.
     fn allowed(&self, another: &str) -> String {
         let urls = [&self.keys, &self.token, another].join(",");
         format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={urls}")
@@ -65,7 +66,7 @@ fn start(kind: Kind, provider: &Provider) -> Result<(Node, String)> {
     Ok((node, address))
 }
 
-/// Writes the settings of a client that gets its token from this address.
+/// Writes the config of a client that gets its token from this URL.
 fn client(node: &Node, name: &str, url: &str, options: &str) -> Result<String> {
     let path = node.folder().join(name);
     let text = format!(
@@ -78,7 +79,7 @@ fn client(node: &Node, name: &str, url: &str, options: &str) -> Result<String> {
     Ok(path.to_str().context("path")?.to_owned())
 }
 
-/// Creates a topic with Kafka's tool and one with ours. `file` is one that the settings name.
+/// Creates one topic with Kafka's tool and one with ours. `file` is a file that the config refers to.
 fn create(client: &str, address: &str, provider: &Provider, file: &str) -> Result<[Ran; 2]> {
     let urls = provider.allowed(&format!("file://{file}"));
     let files = format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.files={file}");
@@ -109,7 +110,7 @@ fn create(client: &str, address: &str, provider: &Provider, file: &str) -> Resul
     Ok([theirs, run_bounded(&mut command, "", LIMIT)?])
 }
 
-/// With the secret `hush`, which the providers here know.
+/// Client credentials with the secret `hush`, which the test providers accept.
 const ADA: &str = "clientId=\"ada\" clientSecret=\"hush\" scope=\"read\"";
 
 #[test]
@@ -144,13 +145,14 @@ fn clients_log_in_with_tokens_of_an_identity_provider() -> Result<()> {
     Ok(())
 }
 
-/// The tokens of a provider that others wrote, with keys of RSA.
+/// Tokens from a third-party provider, signed with RSA keys.
 #[test]
 fn tokens_of_oidc_provider_are_taken() -> Result<()> {
     ensure_java!();
     let fetched = peers_folder().join("identity");
     if !fetched.join("fetched.lock").exists() {
-        let why = format!("no {}; fetch it with cargo xtask peers", fetched.display());
+        let why =
+            format!("{} does not exist; download it with cargo xtask peers", fetched.display());
         note_skip("tokens_of_oidc_provider_are_taken", "identity", &why);
         return Ok(());
     }
@@ -179,16 +181,16 @@ fn tokens_of_oidc_provider_are_taken() -> Result<()> {
     Ok(())
 }
 
-/// Keys with which `bob` signs, and their algorithms.
+/// The algorithms and key files with which `bob` signs assertions.
 const KEYS: [(&str, &str); 2] = [("RS256", "version-1.pem"), ("ES256", "self-signed.pem")];
 
 fn store(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
 }
 
-/// Writes the settings of a client that signs assertions; returns their file and that of its key.
+/// Writes the config of a client that signs assertions. Returns the paths of the config and of the key.
 fn asserting(node: &Node, at: &Provider, algorithm: &str, file: &str) -> Result<(String, String)> {
-    // Java takes nothing beside the key in its file.
+    // Java rejects a key file that contains anything but the key.
     let pem = fs::read_to_string(store(file))?;
     let key = node.folder().join(file).display().to_string();
     fs::write(&key, pem.split("-----BEGIN CERT").next().context("key")?)?;
@@ -207,7 +209,8 @@ fn asserting(node: &Node, at: &Provider, algorithm: &str, file: &str) -> Result<
     Ok((path, key))
 }
 
-/// A login lasts as long as its token, is repeated at most once a second, and gives no rights while it is unfinished.
+/// Checks that a session lasts as long as its token, that re-authentication is limited to once per second, and that no
+/// requests are served during re-authentication.
 fn check_sessions(address: &str, provider: &IdentityProvider) -> Result<()> {
     let begin = |raw: &mut RawClient| {
         let request = SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() };
@@ -227,7 +230,10 @@ fn check_sessions(address: &str, provider: &IdentityProvider) -> Result<()> {
     let begun = Instant::now();
     log_in(&mut hasty)?;
     let refused = begin(&mut hasty)? == ErrorCode::IllegalSaslState.code();
-    ensure!(refused || Duration::from_secs(1) <= begun.elapsed(), "two logins in a second");
+    ensure!(
+        refused || Duration::from_secs(1) <= begun.elapsed(),
+        "re-authenticated twice within a second"
+    );
     let mut unfinished = RawClient::connect(address)?;
     let lists = |raw: &mut RawClient| {
         raw.exchange(ApiKey::ListGroups, 0, &[]).is_ok_and(|answer| {
@@ -236,6 +242,6 @@ fn check_sessions(address: &str, provider: &IdentityProvider) -> Result<()> {
     };
     log_in(&mut unfinished)?;
     ensure!(lists(&mut unfinished) && begin(&mut unfinished)? == 0);
-    ensure!(!lists(&mut unfinished), "an unfinished login has rights");
+    ensure!(!lists(&mut unfinished), "a request was served during re-authentication");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Kafka's own command line tools, on a running node and on its files.
+//! Kafka's own command-line tools, against a running node and its files.
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Setup, ensure_java, run_tool};
@@ -72,7 +72,7 @@ fn kafka_configs() -> Result<()> {
             "log.retention.ms=90000",
         ],
     )?;
-    wait_until("the default", Duration::from_secs(20), || {
+    wait_until("the cluster-wide default", Duration::from_secs(20), || {
         let out = setup.online(
             "kafka-configs",
             &["--entity-type", "brokers", "--entity-default", "--describe"],
@@ -89,7 +89,7 @@ fn kafka_configs() -> Result<()> {
     Ok(())
 }
 
-/// SCRAM credentials that Kafka's own tool wrote when it formatted the directory; Kafka and Ottla both describe them.
+/// Both Kafka and Ottla describe SCRAM credentials that Kafka's tool wrote when it formatted the directory.
 #[test]
 fn kafka_configs_describes_scram_users() -> Result<()> {
     ensure_java!();
@@ -277,7 +277,7 @@ fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
 #[test]
 fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     ensure_java!();
-    // A snapshot soon: after this many bytes of metadata records.
+    // Take a snapshot after only this many bytes of metadata records.
     let options =
         NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "100");
     let mut setup = Setup::with(options)?;
@@ -299,7 +299,7 @@ fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
             std::fs::read(s).is_ok_and(|b| b.windows(12).any(|w| w == b"in-the-image"))
         })
     })?;
-    // A copy, because the shell locks the folder that it reads.
+    // Use a copy, because the shell locks the directory that it reads.
     let newest = snapshots().pop().context("snapshot")?;
     let copy = setup.node.folder().join(newest.file_name().context("name")?);
     std::fs::copy(&newest, &copy)?;

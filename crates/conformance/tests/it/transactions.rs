@@ -1,4 +1,4 @@
-//! Transactions of kafka-clients: readers get committed records and no aborted ones, and offsets are part of the
+//! Transactions with kafka-clients: consumers see committed records but no aborted ones, and offsets are part of the
 //! transaction.
 
 use std::process::Command;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Returns the values that a reader gets from partition 0.
+/// Returns the values that a consumer reads from partition 0.
 fn values(setup: &mut Setup, topic: &str, isolation: &str, count: usize) -> Result<Vec<String>> {
     let config = json!({"isolation.level": isolation});
     let consume = json!({"do": "consume", "topic": topic, "partitions": [0], "count": count, "config": config});
@@ -31,16 +31,16 @@ fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Re
     )
 }
 
-/// Returns the end of partition 0 for an isolation level.
+/// Returns the end offset of partition 0 for an isolation level.
 fn end(setup: &mut Setup, topic: &str, isolation: &str) -> Result<u64> {
     let found = setup.call(json!({"do": "listOffsets", "topic": topic, "partition": 0, "spec": "latest", "isolation": isolation}))?;
     found["offset"].as_u64().with_context(|| found.to_string())
 }
 
-/// Executes one step of a long-lived producer; returns the name of the exception if it fails.
+/// Executes one step of a long-lived producer. Returns the exception name if it fails.
 fn step(setup: &mut Setup, name: &str, step: &str, more: Value) -> Result<Option<String>> {
     let mut command = json!({"do": "producer", "name": name, "step": step});
-    let fields = command.as_object_mut().context("an object")?;
+    let fields = command.as_object_mut().context("the command is not an object")?;
     fields.extend(more.as_object().cloned().unwrap_or_default());
     Ok(setup.driver.attempt(&command)?.err().map(|refused| refused.error))
 }
@@ -71,12 +71,12 @@ fn an_open_transaction_holds_readers_back_until_somebody_takes_over() -> Result<
     setup.topic("held", 1)?;
     transact(&mut setup, "held", "a", json!([["commit", "1"], ["leave open", "2"]]))?;
     transact(&mut setup, "held", "b", json!([["commit", "3"]]))?;
-    // A reader of committed records gets offset 0 and its marker, but no later record, even if it is committed.
+    // A `read_committed` consumer gets offset 0 and its marker, but no later record, even a committed one.
     wait_until("the first marker", PATIENCE, || {
         end(&mut setup, "held", "read_committed").is_ok_and(|end| end == 2)
     })?;
     ensure!(4 <= end(&mut setup, "held", "read_uncommitted")?);
-    // The next process with the same id aborts the open transaction of the last one.
+    // The next producer with the same transactional id aborts its predecessor's open transaction.
     transact(&mut setup, "held", "a", json!([["commit", "4"]]))?;
     assert_eq!(values(&mut setup, "held", "read_committed", 3)?, ["1", "3", "4"]);
     Ok(())
@@ -95,7 +95,8 @@ fn a_producer_that_was_replaced_can_do_nothing() -> Result<()> {
             assert_eq!(step(&mut setup, name, what, more)?, None, "{name} {what}");
         }
     }
-    let refused = step(&mut setup, "old", "commit", json!({}))?.context("it was replaced")?;
+    let refused =
+        step(&mut setup, "old", "commit", json!({}))?.context("the replaced producer committed")?;
     ensure!(
         ["ProducerFencedException", "InvalidProducerEpochException"].contains(&&*refused),
         "{refused}"
@@ -106,11 +107,14 @@ fn a_producer_that_was_replaced_can_do_nothing() -> Result<()> {
     step(&mut setup, "new", "begin", json!({}))?;
     assert_eq!(step(&mut setup, "new", "send", send("late"))?, None);
     setup.call(json!({"do": "fenceProducers", "ids": ["t"]}))?;
-    ensure!(step(&mut setup, "new", "commit", json!({}))?.is_some(), "it was fenced");
+    ensure!(
+        step(&mut setup, "new", "commit", json!({}))?.is_some(),
+        "the fenced producer committed"
+    );
     Ok(())
 }
 
-/// An operator uses Kafka's own tool to find out which transaction holds consumers back.
+/// An operator uses Kafka's own tool to find the transaction that blocks consumers.
 #[test]
 fn operators_see_and_end_what_is_open() -> Result<()> {
     ensure_java!();
@@ -128,7 +132,7 @@ fn operators_see_and_end_what_is_open() -> Result<()> {
     let start = producers.lines().nth(1).and_then(|row| row.split_whitespace().last());
     let start = start.with_context(|| producers.clone())?;
     assert_eq!(start, "2", "{producers}");
-    // The coordinator knows the transaction, so it does not count as hanging.
+    // The coordinator knows the transaction, so it is not reported as hanging.
     let hanging = tool(&[
         "find-hanging",
         "--topic",
@@ -141,11 +145,11 @@ fn operators_see_and_end_what_is_open() -> Result<()> {
     assert_eq!(hanging.lines().count(), 1, "{hanging}");
     tool(&["abort", "--topic", "stuck", "--partition", "0", "--start-offset", start])?;
     let end = end(&mut setup, "stuck", "read_committed")?;
-    assert_eq!(end, 4, "nothing is open any more");
+    assert_eq!(end, 4, "no transaction should be open");
     Ok(())
 }
 
-/// Begins a transaction that no coordinator knows, as clients of Kafka before 3.6 could.
+/// Begins a hanging transaction, unknown to any coordinator, as clients of Kafka before 3.6 could.
 fn begin_unseen(setup: &Setup, topic: &str) -> Result<()> {
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(ProducerId(777), ProducerEpoch(0), Sequence::ZERO)
@@ -160,7 +164,8 @@ fn begin_unseen(setup: &Setup, topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// An open transaction may change the group's offsets: a new member waits for its end before it reads them (KIP-447).
+/// An open transaction may change the group's offsets, so a new member waits for it to complete before fetching them
+/// (KIP-447).
 #[test]
 fn a_member_of_ours_begins_where_an_open_transaction_ends() -> Result<()> {
     ensure_java!();
@@ -178,17 +183,17 @@ fn a_member_of_ours_begins_where_an_open_transaction_ends() -> Result<()> {
         ottla_at(&bootstrap, &consume, "")
     });
     let describe = ["group", "describe", "g", "--output", "json"];
-    wait_until("the member to have its partition", PATIENCE, || {
+    wait_until("the member to be assigned its partition", PATIENCE, || {
         let text = ottla_at(setup.node.bootstrap(), &describe, "").unwrap_or_default();
         read.is_finished() || text.contains("\"Stable\"")
     })?;
     assert_eq!(step(&mut setup, "copier", "commit", json!({}))?, None);
-    let seen = read.join().map_err(|_| anyhow::anyhow!("the reader panicked"))??;
+    let seen = read.join().map_err(|_| anyhow::anyhow!("the consumer thread panicked"))??;
     assert_eq!(seen, "not yet\n");
     Ok(())
 }
 
-/// The same with our own commands: they list open transactions, also one that no coordinator will end, and end both.
+/// Ottla's commands list open transactions, including a hanging one, and abort both kinds.
 #[test]
 fn ottla_says_what_holds_readers_back_and_ends_it() -> Result<()> {
     ensure_java!();
@@ -214,7 +219,7 @@ fn ottla_says_what_holds_readers_back_and_ends_it() -> Result<()> {
     let (busy, hanging) = (row("open"), row("hangs"));
     assert_eq!((&busy["transactional_id"], &busy["hangs"]), (&json!("busy"), &json!(false)));
     assert_eq!((&hanging["transactional_id"], &hanging["hangs"]), (&Value::Null, &json!(true)));
-    assert_eq!(code, Some(10), "something is to be done: {shown}");
+    assert_eq!(code, Some(10), "the exit code should signal a hanging transaction: {shown}");
     assert_eq!(ottla(&["abort", "hangs", "0", "7", "--yes"])?.0, Some(6), "no such transaction");
     assert_eq!(ottla(&["abort", "hangs", "0", "0", "--yes"])?.0, Some(0));
     let (_, listed) = ottla(&["list"])?;
@@ -222,7 +227,7 @@ fn ottla_says_what_holds_readers_back_and_ends_it() -> Result<()> {
     let (_, described) = ottla(&["describe", "busy"])?;
     assert_eq!(described[0]["partitions"], json!(["open-0"]), "{described}");
     assert_eq!(ottla(&["fence", "busy", "--yes"])?.0, Some(0));
-    wait_until("nothing to be open", PATIENCE, || {
+    wait_until("all transactions to complete", PATIENCE, || {
         ottla(&["open"]).is_ok_and(|seen| seen == (Some(0), json!([])))
     })
 }
@@ -242,12 +247,15 @@ fn a_transaction_that_takes_too_long_is_aborted() -> Result<()> {
     wait_until("the abort", PATIENCE, || {
         end(&mut setup, "slow", "read_committed").is_ok_and(|end| end == 2)
     })?;
-    ensure!(step(&mut setup, "s", "commit", json!({}))?.is_some(), "its time was up");
+    ensure!(
+        step(&mut setup, "s", "commit", json!({}))?.is_some(),
+        "the timed-out transaction committed"
+    );
     Ok(())
 }
 
-/// Returns what Kafka's console consumer prints of the coordinator's topic, without times and ids, which always
-/// differ.
+/// Returns the records of `__transaction_state` as Kafka's console consumer prints them, with timestamps and producer
+/// ids masked.
 fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
     let node = Node::start(kind, NodeOptions::default())?;
     let mut driver = Driver::start(node.bootstrap())?;
@@ -272,10 +280,10 @@ fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
     ];
     let ran = run_tool("kafka-console-consumer", &consume, "")?;
     let mut records = Vec::new();
-    // The tool prints the records without line breaks between them, and then the reason for its end.
+    // The tool prints the records without line breaks between them, followed by the reason it exited.
     let printed = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>();
     for mut record in printed.map_while(std::result::Result::ok) {
-        let data = record["value"]["data"].as_object_mut().context("a value")?;
+        let data = record["value"]["data"].as_object_mut().context("the record has no value")?;
         for (name, value) in data.iter_mut() {
             let differs = name.contains("Timestamp") || name.to_lowercase().ends_with("producerid");
             if differs && value.as_i64().is_some_and(|number| 0 <= number) {
@@ -284,12 +292,12 @@ fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
         }
         records.push(record);
     }
-    // The records of different partitions come in any order.
+    // Records from different partitions arrive in any order.
     records.sort_by_key(|record| record["key"].to_string());
     Ok(records)
 }
 
-/// Kafka's formatter reads the records of Ottla's coordinator, and they are the same as those of Kafka's.
+/// Kafka's formatter can read the records of Ottla's transaction coordinator, and they equal those of Kafka's.
 #[test]
 fn the_coordinators_records_are_kafkas() -> Result<()> {
     ensure_java!();
@@ -303,7 +311,7 @@ fn the_coordinators_records_are_kafkas() -> Result<()> {
     Ok(())
 }
 
-/// Copied records and the offsets of their originals are committed together, or not at all.
+/// Copied records and their source offsets are committed atomically.
 #[test]
 fn copying_from_topic_to_topic_is_exact() -> Result<()> {
     ensure_java!();
@@ -312,7 +320,7 @@ fn copying_from_topic_to_topic_is_exact() -> Result<()> {
     setup.topic("out", 2)?;
     let generate = json!({"count": 2000, "size": 20, "partitions": 3});
     setup.call(json!({"do": "produce", "topic": "in", "generate": generate}))?;
-    // Two processes, one after the other: the second continues where the first ended.
+    // Two processes in sequence: the second resumes where the first stopped.
     for (count, number) in [(900, 1), (2000 - 900, 2)] {
         let config = json!({"transactional.id": "copier"});
         let copy = json!({"do": "copy", "from": "in", "to": "out", "group": "copiers", "count": count, "abort": 3, "config": config});
@@ -331,6 +339,6 @@ fn copying_from_topic_to_topic_is_exact() -> Result<()> {
     let mut keys: Vec<&str> = seen.iter().filter_map(|record| record["key"].as_str()).collect();
     keys.sort_unstable();
     keys.dedup();
-    assert_eq!((seen.len(), keys.len()), (2000, 2000), "each record once");
+    assert_eq!((seen.len(), keys.len()), (2000, 2000), "each record should be copied exactly once");
     Ok(())
 }

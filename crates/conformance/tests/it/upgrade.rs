@@ -1,4 +1,5 @@
-//! From one release to another: directories that releases wrote, rolling restarts under load, feature levels.
+//! Upgrades between releases: data directories written by earlier releases, rolling restarts under load, and feature
+//! levels.
 
 mod commands;
 mod formats;

@@ -1,7 +1,7 @@
 //! The quorum's files: the metadata log, its snapshots, the write-ahead log and the state files.
 //!
-//! Keeps the image of the committed metadata, because every batch passes here on its way to disk. `ottla_quorum`
-//! decides what is written and when.
+//! Also maintains the image of the committed metadata, because every batch passes through here on its way to disk.
+//! `ottla_quorum` decides what is written and when.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,15 +39,15 @@ pub use space::MetadataSpace;
 /// Name of the write-ahead log in the metadata directory.
 pub const WAL_FILE: &str = "ottla-quorum.wal";
 const STATE_FILE: &str = "ottla-quorum.state";
-/// File with the newest epoch and its leader, in Kafka's format.
+/// File that stores the latest epoch and its leader, in Kafka's format.
 pub const QUORUM_STATE_FILE: &str = "quorum-state";
-/// Bytes of the log that are replayed at a time.
+/// Number of log bytes replayed at a time.
 const REPLAY_BYTES: usize = 4 << 20;
-/// Pause after a snapshot could not be written.
+/// Backoff after a failed snapshot write.
 const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The metadata directory cannot be read or written.
-#[expect(missing_docs, reason = "the messages say what each variant is")]
+/// A failure to read or write the metadata directory.
+#[expect(missing_docs, reason = "the error messages document the variants")]
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataDiskError {
     #[error("{}", path.display())]
@@ -56,48 +56,50 @@ pub enum MetadataDiskError {
         #[source]
         source: io::Error,
     },
-    #[error("the metadata log cannot be opened")]
+    #[error("failed to open the metadata log")]
     Open(#[from] OpenError),
-    #[error("the metadata log cannot be read")]
+    #[error("failed to read the metadata log")]
     Read(#[from] ReadError),
-    #[error("the metadata log cannot be appended to")]
+    #[error("failed to append to the metadata log")]
     Append(#[from] AppendError),
-    #[error("the metadata log cannot be changed")]
+    #[error("failed to modify the metadata log")]
     Log(#[from] LogError),
-    #[error("a batch of the metadata log at offset {at} is damaged")]
+    #[error("corrupt batch at offset {at} of the metadata log")]
     Batch {
         at: Offset,
         #[source]
         source: BatchError,
     },
-    #[error("a control batch of the metadata log is invalid")]
+    #[error("invalid control batch in the metadata log")]
     Control(#[from] ControlError),
-    #[error("snapshot {id} is damaged")]
+    #[error("snapshot {id} is corrupt")]
     Snapshot {
         id: SnapshotId,
         #[source]
         source: SnapshotError,
     },
-    #[error("a metadata record at offset {at} cannot be read")]
+    #[error("failed to decode the metadata record at offset {at}")]
     Record {
         at: Offset,
         #[source]
         source: ottla_codec::DecodeError,
     },
-    #[error("a metadata record does not fit what came before it")]
+    #[error("a metadata record is inconsistent with earlier records")]
     Apply(#[source] ApplyError),
     #[error(transparent)]
     Level(#[from] UnsupportedLevel),
-    #[error("a snapshot cannot be written")]
+    #[error("failed to build a snapshot batch")]
     Build(#[from] ottla_record::BuildError),
-    #[error("a metadata record cannot be written")]
+    #[error("failed to encode a metadata record")]
     Encode(#[from] ottla_codec::EncodeError),
     #[error(
-        "the controllers' log holds epoch {} up to offset {} only, which is less than snapshot {snapshot} \
-         of this node: they have lost metadata", agreed.epoch, agreed.end
+        "the controllers have lost metadata: their log contains epoch {} only up to offset {}, which is before \
+         this node's snapshot {snapshot}", agreed.epoch, agreed.end
     )]
     Lost { snapshot: SnapshotId, agreed: LogPlace },
-    #[error("the metadata log ends at {end}, the committed batch begins at {base}")]
+    #[error(
+        "the metadata log ends at offset {end}, but the committed batch starts at offset {base}"
+    )]
     Gap { end: Offset, base: Offset },
 }
 
@@ -110,12 +112,12 @@ impl From<ApplyError> for MetadataDiskError {
     }
 }
 
-/// Files of the quorum, and the image of the metadata in them.
+/// The quorum's files and the metadata image built from them.
 pub struct MetadataDisk {
     storage: Arc<FsStorage>,
-    /// The metadata log directory, where the write-ahead log is.
+    /// The metadata log directory, which contains the write-ahead log.
     root: PathBuf,
-    /// Directory of the partition.
+    /// The metadata partition's directory.
     pub(crate) directory: PathBuf,
     log: MetadataLog,
     pub(crate) space: Arc<MetadataSpace>,
@@ -124,7 +126,7 @@ pub struct MetadataDisk {
     snapshot: Option<SnapshotId>,
     oldest_snapshot: Option<SnapshotId>,
     trigger: SnapshotTrigger,
-    /// No snapshot is due before this time, because the last one has failed.
+    /// Earliest time for the next snapshot after a failed one.
     next_snapshot: MonoTime,
     retention: Retention,
     wal: Option<(<FsStorage as Storage>::File, u64)>,
@@ -132,10 +134,10 @@ pub struct MetadataDisk {
 }
 
 impl MetadataDisk {
-    /// Reads all files; the second value is what the quorum starts with.
+    /// Reads all files. The second return value is the quorum's initial state.
     ///
     /// # Errors
-    /// A file is damaged, or the disk failed.
+    /// Fails on a corrupt file or an I/O error.
     pub fn open(
         root: &LogDirectory<FsStorage>,
         clean: bool,
@@ -164,19 +166,19 @@ impl MetadataDisk {
             last_timestamp = loaded.last_timestamp;
             image = loaded.image;
         }
-        // Segments below the oldest snapshot may be left over from a deletion that a power cut has interrupted.
+        // Segments below the oldest snapshot may be left over from a deletion interrupted by a power loss.
         let oldest = all.first().map_or(Offset::ZERO, |(id, _)| id.end);
         let start = LogStart { clean, offset: oldest, config: Arc::new(config), now: now.wall };
         let log = space.attempt(|| MetadataLog::open(&storage, root, &start))?;
         let start = newest.map_or(Offset::ZERO, |id| id.end);
         if log.shared.lock().end_offset() < start {
-            // The process crashed after it had fetched a snapshot, and before the log began there.
+            // The process crashed after fetching a snapshot but before truncating the log to its end offset.
             space
                 .attempt(|| log.change(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?)))?;
         }
         disk.log =
             replay(&mut log.shared.lock(), &mut image, &mut disk.control, &mut last_timestamp)?;
-        // Only now, because a later record may have lowered a level again.
+        // Check only after replay, because a later record may have downgraded a feature.
         image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
         disk.snapshot = newest;
         let wal = match disk.wal {
@@ -206,7 +208,7 @@ impl MetadataDisk {
         self.log.shared.clone()
     }
 
-    /// Append time of the last record that is applied.
+    /// Append time of the last applied record.
     pub(super) fn last_timestamp(&self) -> Timestamp {
         self.last_timestamp
     }
@@ -216,12 +218,12 @@ impl MetadataDisk {
         self.snapshot
     }
 
-    /// The oldest complete snapshot that is kept.
+    /// The oldest retained complete snapshot.
     pub(crate) fn oldest_snapshot(&self) -> Option<SnapshotId> {
         self.oldest_snapshot
     }
 
-    /// Writes and syncs what must be on disk.
+    /// Writes and fsyncs the state that the quorum needs to be durable.
     pub(super) fn persist(&mut self, persist: &Persist) -> Result<(), MetadataDiskError> {
         for write in &persist.writes {
             match write {
@@ -253,13 +255,13 @@ impl MetadataDisk {
         let Some((file, end)) = &mut self.wal else { return Ok(()) };
         let failed = |source| io_error(&path, source);
         self.space.retry(|| file.write_at(&[bytes], *end).map_err(failed))?;
-        // A failed sync is never repeated: the kernel may have dropped the pages.
+        // Never retry a failed fsync: the kernel may have dropped the dirty pages.
         file.sync().map_err(failed)?;
         *end += u64::try_from(bytes.len()).unwrap_or_default();
         Ok(())
     }
 
-    /// Changes the metadata log, and waits for as long as a shortage prevents that.
+    /// Modifies the metadata log, retrying for as long as a resource shortage prevents it.
     fn change_log<T>(
         &self,
         now: WallTime,
@@ -300,12 +302,12 @@ impl MetadataDisk {
         Ok(())
     }
 
-    /// Replaces `quorum-state`, Kafka's note of the last election.
+    /// Replaces `quorum-state`, Kafka's record of the last election.
     pub(super) fn write_quorum_state(&self, text: &Bytes) -> Result<(), MetadataDiskError> {
         self.replace(&self.directory.join(QUORUM_STATE_FILE), text)
     }
 
-    /// Cuts the log where it diverges from another one that holds `agreed`; returns the control state at that offset.
+    /// Truncates the log where it diverges from a log that contains `agreed`; returns the control state at that offset.
     pub(super) fn truncate(
         &mut self,
         agreed: LogPlace,
@@ -353,8 +355,8 @@ impl MetadataDisk {
         self.next_snapshot <= now && self.trigger.is_due(now) && !self.image.in_transaction()
     }
 
-    /// Writes a snapshot of what is committed; none if there is nothing new or a metadata
-    /// transaction is open.
+    /// Writes a snapshot of the committed metadata. Returns `None` if nothing has changed or a metadata transaction is
+    /// open.
     pub(super) fn write_snapshot(
         &mut self,
         now: Now,
@@ -365,7 +367,7 @@ impl MetadataDisk {
             return Ok(None);
         }
         let builder = SnapshotBuilder::new(id, now.wall, self.last_timestamp, control);
-        // After a crash a snapshot must not be ahead of the log.
+        // Flush first, so that the snapshot is not ahead of the log after a crash.
         self.log
             .change(now.wall, |log| Ok(log.flush()?))
             .and_then(|_| snapshot::write(&self.storage, &self.directory, id, builder, &self.image))
@@ -376,7 +378,7 @@ impl MetadataDisk {
         Ok(Some(id))
     }
 
-    /// Starts the metadata log anew at the end of a snapshot.
+    /// Fully truncates the metadata log and restarts it at the snapshot's end offset.
     pub(super) fn install(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
         let (loaded, now) = (self.load_snapshot(id)?, WallTime::default());
         self.change_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
@@ -392,7 +394,7 @@ impl MetadataDisk {
         let closed = self.space.attempt(|| self.log.change(now, |log| Ok(log.close()?)));
         let source = closed.as_ref().err().and_then(std::error::Error::source);
         if let Err(error) = &closed {
-            tracing::error!(%error, source, "the metadata log cannot be closed");
+            tracing::error!(%error, source, "failed to close the metadata log");
         }
         closed.is_ok()
     }
@@ -412,13 +414,13 @@ fn open_wal(
     path: &Path,
 ) -> Result<(<FsStorage as Storage>::File, u64), MetadataDiskError> {
     let file = storage.open(path).map_err(|source| io_error(path, source))?;
-    // A killed process may have written entries without a sync, and this one acknowledges all that it has read.
+    // A killed process may have left unsynced entries, and this process will acknowledge everything it has read.
     StorageFile::sync(&file).map_err(|source| io_error(path, source))?;
     let len = StorageFile::len(&file).map_err(|source| io_error(path, source))?;
     Ok((file, len))
 }
 
-/// Applies the batches of the log that the image does not contain yet; returns where the log ends.
+/// Applies the batches that the image does not contain yet; returns the log's end offset and last epoch.
 fn replay(
     log: &mut FsLog,
     image: &mut ClusterImage,
@@ -430,7 +432,7 @@ fn replay(
     while from < end {
         let bytes = log.read_bytes(from, REPLAY_BYTES, end)?;
         for batch in Batches::new(bytes) {
-            // Verifies the checksum: damage on disk must not become metadata.
+            // Verify the checksum so that corrupt data is never applied as metadata.
             let batch = batch.and_then(|batch| Batch::parse_checked(batch.into_bytes()));
             let batch = batch.map_err(|source| MetadataDiskError::Batch { at: from, source })?;
             from = batch.header().next_offset();
@@ -473,7 +475,7 @@ fn batch_records(batch: &Batch) -> Result<Vec<Record>, MetadataDiskError> {
         .collect()
 }
 
-/// Reads a part of a snapshot's file; returns it with the size of the file, or `None` if there is no such file.
+/// Reads a chunk of a snapshot file. Returns the file size and the chunk, or `None` if the file does not exist.
 pub fn read_snapshot_part(
     directory: &Path,
     id: SnapshotId,

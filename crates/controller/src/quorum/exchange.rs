@@ -1,4 +1,4 @@
-//! One Fetch (1) of the metadata log: builds the request and interprets the response.
+//! A single Fetch (API key 1) of the metadata log: builds the request and parses the response.
 
 use std::sync::Arc;
 
@@ -15,18 +15,18 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 use super::Latencies;
 use super::fetch_snapshot::{FetchError, check};
 
-/// A leader without new records holds a request for the fetch timeout divided by this.
+/// The request's `max_wait_ms` is the fetch timeout divided by this value.
 const WAIT_PART: u32 = 4;
 
-/// An answer, and the endpoints that came with it.
+/// A parsed Fetch response and the endpoints it contained.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(super) answer: FetchAnswer,
-    /// Where controllers listen.
+    /// Controller endpoints.
     pub(super) endpoints: Vec<(NodeId, HostPort)>,
 }
 
-/// Fetches the metadata log from controllers, over one connection while they stay the same. Cheap to clone.
+/// Fetches the metadata log, reusing one connection while the target controller is unchanged. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct LogFetcher {
     node: Arc<NodeContext>,
@@ -40,7 +40,7 @@ impl LogFetcher {
         Self { node, latencies, link: Arc::new(link.into()) }
     }
 
-    /// Asks the controller at this address.
+    /// Sends a Fetch to the controller at `address`.
     pub(super) async fn fetch(
         &self,
         address: HostPort,
@@ -65,7 +65,7 @@ impl LogFetcher {
     }
 }
 
-/// Bytes of records in an answer.
+/// Total size of the records in a response, in bytes.
 fn records_of(response: &FetchResponse) -> usize {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.filter_map(|partition| Some(partition.records.as_ref()?.len())).sum()
@@ -107,7 +107,7 @@ fn read(response: FetchResponse) -> Result<Fetched, FetchError> {
     let endpoints = endpoints.collect();
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or(FetchError::Malformed)?;
-    // A refusal for another reason than the node's role may come without an epoch.
+    // An error that is unrelated to the node's role may come without an epoch.
     let epoch = LeaderEpoch::from_wire(partition.current_leader.leader_epoch);
     let epoch = epoch.ok_or_else(|| refusal(partition.error_code))?;
     let answer = FetchAnswer {

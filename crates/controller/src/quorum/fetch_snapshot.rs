@@ -1,6 +1,6 @@
-//! Fetches a snapshot that the leader has named (FetchSnapshot, 59).
+//! Fetches the snapshot that the leader pointed to (FetchSnapshot, API key 59).
 //!
-//! It is written under a temporary name, read back as a whole, and only then renamed.
+//! The snapshot is written under a temporary name, validated by reading it back in full, and only then renamed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,26 +20,26 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use super::MetadataDiskError;
 use super::disk::PartialSnapshot;
 
-/// Why a snapshot was not fetched; the leader will name one again.
+/// Why a fetch failed. For a snapshot, the leader will point to one again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     #[error("no controller is known")]
     NoController,
-    #[error("the address of node {0} is not known")]
+    #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("the controller answered {0}")]
+    #[error("the controller returned {0}")]
     Refused(ErrorCode),
-    #[error("the controller's answer is malformed")]
+    #[error("the controller's response is malformed")]
     Malformed,
     #[error(transparent)]
     Disk(#[from] MetadataDiskError),
-    #[error("the task ended before it was done")]
+    #[error("the task was interrupted before it completed")]
     Cut,
 }
 
-/// Fetches a snapshot into the directory of the metadata log; returns its control records.
+/// Fetches a snapshot into the metadata log directory; returns its control state.
 pub(super) async fn fetch(
     node: &NodeContext,
     controllers: &Controllers,
@@ -104,7 +104,7 @@ fn request(
     }
 }
 
-/// The size of the whole snapshot, and the bytes in this answer.
+/// Returns the total snapshot size and the chunk in this response.
 fn answered(response: ottla_protocol::FetchSnapshotResponse) -> Result<(u64, Bytes), FetchError> {
     check(response.error_code)?;
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();

@@ -1,4 +1,4 @@
-//! How the rest of a node reaches the quorum's thread: with commands, and by reading its status.
+//! Handles through which the rest of the node sends commands to the quorum thread and reads its status.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -25,12 +25,12 @@ use super::exchange::Fetched;
 use super::fetch_snapshot::FetchError;
 use super::voters::{Answer, VoterRequest};
 
-/// The state of the quorum as other threads see it; always replaced as a whole.
+/// A snapshot of the quorum state for other threads; replaced atomically.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// Current epoch.
     pub epoch: LeaderEpoch,
-    /// Its leader.
+    /// Leader of the current epoch.
     pub leader: Option<NodeId>,
     /// Whether this node is the active controller.
     pub active: bool,
@@ -40,51 +40,51 @@ pub struct Status {
     pub(crate) kraft_version: KRaftVersion,
     /// The voters.
     pub voters: VoterSet,
-    /// Whether a change of voters is under way; only a leader knows.
+    /// Whether a voter change is in progress; known only on the leader.
     pub changing_voters: bool,
-    /// Numbers for metrics.
+    /// Quorum metrics.
     pub quorum: QuorumStats,
-    /// Numbers of the controller for metrics.
+    /// Controller metrics.
     pub controller: Stats,
     /// When the last committed record was written.
     pub last_timestamp: Timestamp,
     /// Newest snapshot.
     pub snapshot: Option<SnapshotId>,
-    /// Oldest snapshot that is kept.
+    /// Oldest retained snapshot.
     pub oldest_snapshot: Option<SnapshotId>,
 }
 
-/// A command to the quorum's thread.
+/// A command for the quorum thread.
 pub(crate) enum Command {
-    /// A request for the controller, and when it was made.
+    /// A controller request, with its enqueue time.
     Request(Box<ControllerRequest>),
-    /// A broker's logs of partitions without a leader.
+    /// A broker's replica logs for leaderless partitions.
     Logs((NodeId, BrokerEpoch), Vec<ReplicaLog>),
-    /// Describe the quorum; only a leader can.
+    /// Describe the quorum (leader only).
     Describe(oneshot::Sender<Option<QuorumView>>),
-    /// This node's own dynamic configs have changed.
+    /// This node's dynamic configs have changed.
     Rules(Box<dyn ConfigRules>),
     /// An observer has fetched from this offset.
     ObserverFetched(ReplicaKey, Offset),
-    /// A message of another controller.
+    /// A message from another controller.
     Peer(Bytes),
-    /// The process of another controller has ended.
+    /// Another controller's process has exited.
     Ended(NodeId),
-    /// The outcome of fetching a snapshot; `None` if there is none.
+    /// The result of a snapshot fetch; `None` if it failed.
     SnapshotFetched(SnapshotId, Option<ControlState>),
-    /// Change the voters.
+    /// Change the voter set.
     Voters(VoterRequest, Answer),
-    /// The greeting of a controller that hears no leader.
+    /// A hello message from a controller that has no contact with a leader.
     Greeting(Bytes),
-    /// A controller's answer to a Fetch of this observer.
+    /// A controller's response to this observer's Fetch.
     Fetched(Box<Result<Fetched, FetchError>>),
-    /// Let another controller lead; the sender is dropped when one does, or none can.
+    /// Hand over leadership. The sender is dropped once another controller is the leader, or if none can take over.
     HandOver(oneshot::Sender<()>),
-    /// Stop.
+    /// Stop the thread.
     Stop,
 }
 
-/// Reaches the quorum's thread. Cheap to clone.
+/// Handle to the quorum thread. Cheap to clone.
 #[derive(Clone)]
 pub struct QuorumHandle {
     pub(super) commands: Sender<Command>,
@@ -93,11 +93,11 @@ pub struct QuorumHandle {
     pub(super) space: Arc<MetadataSpace>,
     pub(super) directory: Arc<std::path::Path>,
     pub(super) latencies: Arc<Latencies>,
-    /// This node as a voter: its directory, and where its controller part listens.
+    /// This node as a voter: its directory id and controller endpoints.
     pub(super) own: Arc<Voter>,
 }
 
-/// Reaches the controller in the same thread.
+/// Handle to the controller, which runs on the quorum thread.
 #[derive(Clone)]
 pub struct ControllerHandle {
     pub(super) commands: Sender<Command>,
@@ -106,9 +106,9 @@ pub struct ControllerHandle {
 
 /// A client's quota for creating and deleting partitions (KIP-599).
 pub trait MutationQuota: Send + Sync {
-    /// What the quota allows now.
+    /// The current allowance.
     fn allowance(&self, now: MonoTime) -> Allowance;
-    /// Charges what a request has used of the allowance.
+    /// Charges the part of the allowance that a request used.
     fn used(&self, allowance: &Allowance, now: MonoTime);
 }
 
@@ -117,12 +117,13 @@ pub(crate) struct ControllerRequest {
     pub(super) request: Request,
     pub(super) answer: oneshot::Sender<Response>,
     pub(super) at: MonoTime,
-    /// The quota of the client, if it has one.
+    /// The client's controller mutation quota, if any.
     pub(super) mutations: Option<Arc<dyn MutationQuota>>,
 }
 
 impl ControllerHandle {
-    /// Asks the controller, for a client that may have a quota; a node that is not active answers NOT_CONTROLLER.
+    /// Sends a request to the controller, subject to the client's mutation quota if any. A node that is not the active
+    /// controller responds with NOT_CONTROLLER.
     pub async fn request(
         &self,
         request: Request,
@@ -137,15 +138,16 @@ impl ControllerHandle {
         }
     }
 
-    /// Passes on a broker's logs of partitions without a leader, before the heartbeat that they came with.
+    /// Forwards a broker's replica logs for leaderless partitions. Call this before submitting the heartbeat that
+    /// carried them.
     pub fn report_logs(&self, broker: (NodeId, BrokerEpoch), logs: Vec<ReplicaLog>) {
-        // Fails only if the quorum's thread has ended.
+        // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::Logs(broker, logs));
     }
 
-    /// Replaces the controller's rules for configs.
+    /// Replaces the controller's config validation rules.
     pub fn set_rules(&self, rules: Box<dyn ConfigRules>) {
-        // Fails only if the quorum's thread has ended.
+        // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::Rules(rules));
     }
 }
@@ -173,25 +175,25 @@ impl QuorumHandle {
         answered.await.ok().flatten()
     }
 
-    /// Notes how far an observer has fetched.
+    /// Records an observer's fetch offset.
     pub fn observer_fetched(&self, observer: ReplicaKey, end: Offset) {
-        // Fails only if the quorum's thread has ended.
+        // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::ObserverFetched(observer, end));
     }
 
-    /// Hands a message of another controller to the quorum.
+    /// Passes a message from another controller to the quorum.
     pub fn peer_message(&self, message: Bytes) {
         self.latencies().channel.received(message.len());
-        // Fails only if the quorum's thread has ended.
+        // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::Peer(message));
     }
 
-    /// Hands over the greeting of a controller that hears no leader.
+    /// Passes on a hello message from a controller that has no contact with a leader.
     pub fn greeting(&self, greeting: Bytes) {
         let _ = self.commands.send(Command::Greeting(greeting));
     }
 
-    /// Asks the leader for a change of voters, and waits until it is committed.
+    /// Requests a voter change on the leader and waits until it is committed.
     pub async fn change_voters(&self, request: VoterRequest) -> Result<(), VoterChangeError> {
         let (answer, answered) = oneshot::channel();
         let sent = self.commands.send(Command::Voters(request, answer));
@@ -199,7 +201,7 @@ impl QuorumHandle {
         answered.await.unwrap_or(Err(VoterChangeError::NotLeader))
     }
 
-    /// Recent times of commits and elections.
+    /// Recent commit and election latencies.
     pub fn latencies(&self) -> &Latencies {
         &self.latencies
     }
@@ -209,28 +211,28 @@ impl QuorumHandle {
         &self.log
     }
 
-    /// The space of the metadata log directory.
+    /// Disk space state of the metadata log directory.
     pub fn space(&self) -> &Arc<MetadataSpace> {
         &self.space
     }
 
-    /// Directory of the metadata log, where the snapshots are.
+    /// The metadata log's directory, which also contains the snapshots.
     pub fn directory(&self) -> &std::path::Path {
         &self.directory
     }
 
-    /// Lets another controller lead if this one does, and waits for that. Waits for `patience` at most, because there
-    /// may be no other controller.
+    /// If this controller is the leader, hands over leadership and waits for a new leader. Waits at most `patience`,
+    /// because there may be no other controller.
     pub async fn hand_over(&self, patience: Duration) {
         let (leads, handed_over) = oneshot::channel();
         if self.commands.send(Command::HandOver(leads)).is_ok()
             && tokio::time::timeout(patience, handed_over).await.is_err()
         {
-            tracing::warn!("no other controller took over the lead in time");
+            tracing::warn!("timed out waiting for another controller to take over leadership");
         }
     }
 
-    /// Asks the thread to stop; [`QuorumThread::join`] waits for it.
+    /// Signals the thread to stop; [`QuorumThread::join`] waits for it.
     pub fn stop(&self) {
         self.space.stop();
         let _ = self.commands.send(Command::Stop);

@@ -1,4 +1,4 @@
-//! Latencies and counters of the quorum, for metrics only.
+//! Quorum latencies and counters, used only for metrics.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -9,45 +9,45 @@ use ottla_types::{MonoTime, Offset};
 /// Recent latencies in milliseconds, and counters.
 #[derive(Debug)]
 pub struct Latencies {
-    /// From a proposal to its commit.
+    /// Time from a proposal to its commit.
     pub commit: Recent,
-    /// From the loss of a leader, or the start, to the next leader.
+    /// Time from losing a leader, or from startup, until the next leader is known.
     pub election: Recent,
     /// Records that this node proposed as the leader.
     pub appended: Meter,
     /// Committed records that came from another leader.
     pub fetched: Meter,
-    /// Leaders that this node has seen elected.
+    /// Number of leader elections that this node has observed.
     pub leaders: Counter,
-    /// Nanoseconds that the quorum's thread has worked, not waited.
+    /// Time the quorum thread has been busy, in nanoseconds.
     pub busy: Counter,
-    /// Metadata messages between nodes.
+    /// Metadata traffic between nodes.
     pub channel: Channel,
-    /// Times of the controller's requests; set once they are measured.
+    /// Controller request times; set once measurement is enabled.
     pub requests: OnceLock<RequestTimes>,
 }
 
-/// Messages between this node and others about metadata.
+/// Counters for metadata messages exchanged with other nodes.
 #[derive(Debug)]
 pub struct Channel {
     /// Messages sent.
     pub sent: Counter,
-    /// Their bytes.
+    /// Bytes sent.
     pub sent_bytes: Counter,
     /// Messages received.
     pub received: Counter,
-    /// Their bytes.
+    /// Bytes received.
     pub received_bytes: Counter,
 }
 
 impl Channel {
-    /// Notes a message to another node.
+    /// Records a message sent to another node.
     pub(crate) fn sent(&self, bytes: usize) {
         self.sent.add(1);
         self.sent_bytes.add(bytes as u64);
     }
 
-    /// Notes a message from another node.
+    /// Records a message received from another node.
     pub(crate) fn received(&self, bytes: usize) {
         self.received.add(1);
         self.received_bytes.add(bytes as u64);
@@ -61,12 +61,12 @@ impl Default for Channel {
     }
 }
 
-/// How long requests to the controller take, without their commits.
+/// Controller request times, excluding commit time.
 #[derive(Debug)]
 pub struct RequestTimes {
-    /// From a request to the start of its handling.
+    /// Time from enqueueing a request to the start of processing.
     pub queued: Arc<Histogram>,
-    /// From there to the decision.
+    /// Time from the start of processing to the decision.
     pub decided: Arc<Histogram>,
 }
 
@@ -86,11 +86,11 @@ impl Default for Latencies {
     }
 }
 
-/// Measures commits and elections that are under way.
+/// Times in-progress commits and elections.
 #[derive(Debug)]
 pub(super) struct Stopwatch {
     latencies: Arc<Latencies>,
-    /// Ends of proposals that are not committed, and when they were made.
+    /// End offsets and proposal times of uncommitted proposals.
     uncommitted: VecDeque<(Offset, MonoTime)>,
     leaderless_since: Option<MonoTime>,
 }
@@ -112,7 +112,7 @@ impl Stopwatch {
         }
     }
 
-    /// The controller has decided a request that was made at `asked` and begun at `begun`.
+    /// Records the queue and processing time of a controller request enqueued at `asked` and started at `begun`.
     pub(super) fn decided(&self, asked: MonoTime, begun: MonoTime, now: MonoTime) {
         if let Some(times) = self.latencies.requests.get() {
             times.queued.record_time(begun.since(asked));
@@ -120,18 +120,18 @@ impl Stopwatch {
         }
     }
 
-    /// Records of another leader are committed.
+    /// Counts committed records that came from another leader.
     pub(super) fn fetched(&self, records: u64) {
         self.latencies.fetched.mark(records);
     }
 
-    /// The thread has worked since `woken`.
+    /// Records that the thread has been busy since `woken`.
     pub(super) fn worked(&self, woken: MonoTime, now: MonoTime) {
         let worked = now.since(woken).as_nanos();
         self.latencies.busy.add(u64::try_from(worked).unwrap_or(u64::MAX));
     }
 
-    /// A leader was elected, or lost.
+    /// Records that a leader was elected or lost.
     pub(super) fn led(&mut self, there_is_a_leader: bool, now: MonoTime) {
         if !there_is_a_leader {
             self.leaderless_since.get_or_insert(now);
@@ -142,7 +142,7 @@ impl Stopwatch {
             let took = now.since(since).as_secs_f64() * 1000.0;
             self.latencies.election.record(now.since(MonoTime::ZERO), took);
         }
-        // Commits of earlier epochs are no longer measured.
+        // Stop timing commits from earlier epochs.
         self.uncommitted.clear();
     }
 }

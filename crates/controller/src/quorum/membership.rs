@@ -1,9 +1,9 @@
-//! Keeps a controller in its quorum: one task beside the quorum's thread.
+//! Maintains a controller's quorum membership, in a task separate from the quorum thread.
 //!
-//! The leader sends no messages to a controller that does not vote, and cannot reach one whose address has changed.
-//! While such a controller hears no leader, it asks the others for the leader by Fetch, and greets that leader. Once it
-//! follows, it keeps its entry among the voters up to date (UpdateRaftVoter), and becomes a voter by itself if
-//! `controller.quorum.auto.join.enable` says so (KIP-1186).
+//! The leader sends no messages to a non-voting controller and cannot reach one whose address has changed. While such a
+//! controller has no contact with a leader, it discovers the leader by sending Fetch requests to the other controllers,
+//! and sends that leader a hello message. Once it is following, it keeps its voter entry up to date (UpdateRaftVoter)
+//! and adds itself as a voter if `controller.quorum.auto.join.enable` is set (KIP-1186).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,24 +24,25 @@ use super::fetch_snapshot::FetchError;
 use super::{QuorumHandle, Status};
 use crate::peers::greet;
 
-/// Number of looks in one fetch timeout.
+/// Number of membership checks per fetch timeout.
 const LOOKS: u32 = 8;
-/// During so many looks without a leader a voter expects an election to end, and does not ask other controllers.
+/// Number of leaderless checks during which a voter waits for an election to finish before it queries other
+/// controllers.
 const ELECTION_LOOKS: usize = 16;
 
-/// What the task is started with.
+/// Arguments for starting the membership task.
 pub struct MembershipStart {
     /// This node.
     pub node: Arc<NodeContext>,
-    /// The quorum as other nodes see it.
+    /// Known controller addresses and the current leader.
     pub controllers: Arc<Controllers>,
-    /// Reaches the controller.
+    /// Sends requests to the active controller.
     pub forwarder: Forwarder,
-    /// The quorum's thread.
+    /// Handle to the quorum thread.
     pub quorum: QuorumHandle,
 }
 
-/// Starts the task; aborting it ends it.
+/// Spawns the membership task. Abort the handle to stop it.
 pub fn keep_membership(start: MembershipStart) -> JoinHandle<()> {
     let own = start.quorum.own.clone();
     let log = LogFetcher::new(start.node.clone(), start.quorum.latencies.clone());
@@ -53,13 +54,13 @@ struct Task {
     start: MembershipStart,
     own: Arc<Voter>,
     log: LogFetcher,
-    /// The connection of the last greeting, kept open until that is sent.
+    /// The connection of the last hello message, kept open until the message is sent.
     greeted: Option<Outbound>,
-    /// Number of times a controller was asked for the leader.
+    /// Number of leader discovery attempts.
     tries: usize,
-    /// Looks since a leader and its address were known.
+    /// Consecutive checks without a known leader and leader address.
     leaderless: usize,
-    /// Epoch whose leader has the description of this voter, in a static quorum.
+    /// In a static quorum, the epoch whose leader has received this voter's description.
     told: Option<LeaderEpoch>,
 }
 
@@ -89,7 +90,7 @@ impl Task {
         }
     }
 
-    /// Asks one controller for the leader, and greets that leader.
+    /// Queries one controller for the leader and sends that leader a hello message.
     async fn look_for_leader(&mut self) {
         let MembershipStart { node, controllers, .. } = &self.start;
         let all = controllers.all_addresses(node);
@@ -97,16 +98,16 @@ impl Task {
         let Some(address) = self.tries.checked_rem(all.len()).and_then(|at| all.get(at)) else {
             return;
         };
-        // Only the leader is wanted; a request without an epoch is answered with it.
+        // Only the leader is needed, and the response to a request without an epoch identifies it.
         let place = FetchPlace::default();
         let fetched = match self.log.fetch(address.clone(), self.own.key, place).await {
             Ok(fetched) => fetched,
             Err(FetchError::Refused(ErrorCode::InconsistentClusterId)) => {
-                tracing::error!(%address, "a controller belongs to another cluster than this node");
+                tracing::error!(%address, "a controller's cluster id does not match this node's");
                 return;
             }
             Err(error) => {
-                tracing::debug!(%address, %error, "a controller does not say who leads");
+                tracing::debug!(%address, %error, "failed to discover the leader from a controller");
                 return;
             }
         };
@@ -117,15 +118,16 @@ impl Task {
         controllers.tell_address(leader, address.clone());
         match greet(&self.start.node, &address, greeting).await {
             Ok(open) => {
-                tracing::debug!(%leader, %address, "the leader was greeted");
+                tracing::debug!(%leader, %address, "sent a hello message to the leader");
                 self.greeted = Some(open);
             }
-            Err(error) => tracing::debug!(%leader, %address, %error, "no greeting"),
+            Err(error) => {
+                tracing::debug!(%leader, %address, %error, "failed to send a hello message to the leader")
+            }
         }
     }
 
-    /// Compares this node's entry among the voters with what is true; returns false if the leader did not accept a
-    /// correction.
+    /// Brings this node's voter entry up to date; returns false if the leader did not accept the change.
     async fn keep_entry(&mut self, status: &Status) -> bool {
         let dynamic = status.kraft_version == KRaftVersion::Dynamic;
         let entry = status.voters.get(self.own.key.node);
@@ -143,11 +145,11 @@ impl Task {
         }
     }
 
-    /// Becomes a voter. A voter with this node's id and another disk is removed first.
+    /// Adds this node as a voter. A voter with the same node id but a different directory id is removed first.
     async fn join(&self, predecessor: Option<ReplicaKey>) -> bool {
         let cluster_id = Some(Str::from(self.start.node.cluster_id()));
         if let Some(old) = predecessor {
-            tracing::info!(%old, "the voter whose disk this node replaces is removed");
+            tracing::info!(%old, "removing the voter with this node's id and a previous directory id");
             let request = RemoveRaftVoterRequest {
                 cluster_id,
                 voter_id: old.node.to_wire(),
@@ -155,7 +157,7 @@ impl Task {
             };
             return self.ask(&request, |response| response.error_code).await;
         }
-        tracing::info!("this controller asks to become a voter");
+        tracing::info!("requesting to add this controller as a voter");
         let endpoints = self.own.endpoints.iter();
         let request = AddRaftVoterRequest {
             cluster_id,
@@ -205,7 +207,7 @@ impl Task {
             },
             Err(error) => error.to_string(),
         };
-        tracing::info!(error, "the leader does not change this node's place among the voters yet");
+        tracing::info!(error, "the leader has not accepted this node's voter change yet");
         false
     }
 }

@@ -1,8 +1,8 @@
-//! Drives a broker that is not a controller: it follows the metadata log of the controllers.
+//! Drives the metadata observer on a broker-only node, which replicates the controllers' metadata log.
 //!
-//! One thread, as on a controller, and reached in the same way: it appends committed batches to this node's own
-//! `__cluster_metadata-0` and hands the image to the [publisher](crate::publisher). Requests are sent by tasks
-//! beside it, one at a time. [`Observer`] interprets the answers.
+//! As on a controller, this is a single thread with the same handle type. It appends committed batches to the local
+//! `__cluster_metadata-0` and passes the image to the [publisher](crate::publisher). Requests are sent one at a time
+//! from separate tasks. [`Observer`] interprets the responses.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -25,33 +25,33 @@ use super::handle::Command;
 use super::{Latencies, MetadataDisk, QuorumHandle, QuorumThread, Status, or_die, write_snapshot};
 use crate::publisher::Publisher;
 
-/// What the thread is started with.
+/// Arguments for starting the observer thread.
 pub struct ObserverStart {
-    /// This node and the directory of its metadata log.
+    /// This node's id and metadata directory id.
     pub own: ReplicaKey,
-    /// Files of the metadata log.
+    /// The metadata log's files.
     pub disk: MetadataDisk,
-    /// The control state of that log.
+    /// The metadata log's control state.
     pub control: ControlState,
-    /// The newest epoch that the last run knew.
+    /// The latest epoch known to the previous run.
     pub epoch: LeaderEpoch,
     /// `controller.quorum.voters`.
     pub static_voters: VoterSet,
     /// This node.
     pub node: Arc<NodeContext>,
-    /// Where the state of the quorum is published.
+    /// Receives updates of the quorum state.
     pub controllers: Arc<Controllers>,
-    /// Where committed metadata goes.
+    /// Receives committed metadata.
     pub publisher: Publisher,
 }
 
-/// Pause before the next request if the last one has failed or found nothing new.
+/// Backoff before the next request if the previous one failed or returned nothing new.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Starts the thread.
 ///
 /// # Errors
-/// The system cannot start a thread.
+/// Fails if the thread cannot be spawned.
 pub fn observe(start: ObserverStart) -> std::io::Result<(QuorumHandle, QuorumThread)> {
     let (commands, inbox) = channel();
     let committed = LogPlace { end: start.disk.image.end(), epoch: start.disk.image.epoch() };
@@ -88,17 +88,17 @@ pub fn observe(start: ObserverStart) -> std::io::Result<(QuorumHandle, QuorumThr
 struct Driver {
     start: ObserverStart,
     observer: Observer,
-    /// Returns answers to this thread.
+    /// Lets spawned tasks send responses back to this thread.
     own_commands: Sender<Command>,
     status: Arc<ArcSwap<Status>>,
     log: LogFetcher,
-    /// Where requests are sent from.
+    /// The runtime on which requests are sent.
     runtime: Handle,
     /// Epoch and leader that were last logged and written to `quorum-state`.
     noted: (LeaderEpoch, Option<NodeId>),
-    /// Whether it was logged that no controller answers.
+    /// Whether a warning about unresponsive controllers has been logged.
     warned: bool,
-    /// Whether a controller of this cluster has answered.
+    /// Whether any controller of this cluster has responded.
     confirmed: bool,
 }
 
@@ -136,7 +136,7 @@ impl Driver {
         self.start.disk.close(self.start.node.clock.wall())
     }
 
-    /// Fetches what follows; the answer comes as a command.
+    /// Sends the next Fetch after a delay; the response arrives as a command.
     fn ask(&self, pause: Duration) {
         let address = self.address();
         let (place, own) = (self.observer.fetch(), self.start.own);
@@ -147,7 +147,7 @@ impl Driver {
                 Some(address) => log.fetch(address, own, place).await,
                 None => Err(FetchError::NoController),
             };
-            // Fails only if the observer's thread has ended.
+            // Fails only if the observer thread has exited.
             let _ = commands.send(Command::Fetched(Box::new(outcome)));
         });
     }
@@ -168,8 +168,8 @@ impl Driver {
             Ok(fetched) => fetched,
             Err(FetchError::Refused(ErrorCode::InconsistentClusterId)) if !self.confirmed => {
                 return self.give_up(
-                    "the controllers belong to another cluster: this node's directories are \
-                     formatted with another cluster id than theirs",
+                    "inconsistent cluster id: this node's directories are formatted with a different cluster id \
+                     than the controllers'",
                 );
             }
             Err(error) => return self.try_another(&error),
@@ -195,15 +195,15 @@ impl Driver {
 
     fn try_another(&mut self, error: &dyn std::error::Error) {
         if std::mem::replace(&mut self.warned, true) {
-            tracing::debug!(%error, "no controller answers");
+            tracing::debug!(%error, "metadata fetch failed again");
         } else {
-            tracing::warn!(%error, "a controller does not answer, others are asked");
+            tracing::warn!(%error, "metadata fetch failed; trying other controllers");
         }
         self.observer.failed();
         self.ask(PAUSE);
     }
 
-    /// Ends the process, and sends no further requests.
+    /// Terminates the process; no further requests are sent.
     fn give_up(&self, why: &str) {
         self.start.node.give_up(why.to_owned());
     }
@@ -213,9 +213,9 @@ impl Driver {
         let start = &mut self.start;
         for batch in batches {
             let appended = start.disk.append(batch, start.node.clock.wall());
-            or_die("an append to the metadata log", appended);
+            or_die("appending to the metadata log", appended);
             if batch.control {
-                or_die("a control batch", start.disk.observe(batch, &mut start.control));
+                or_die("applying a control batch", start.disk.observe(batch, &mut start.control));
             }
         }
         self.publish_image();
@@ -238,7 +238,7 @@ impl Driver {
             let fetched =
                 fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory).await;
             let control = fetched.inspect_err(|error| {
-                tracing::warn!(%id, %from, %error, "a metadata snapshot could not be fetched");
+                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
             });
             let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
         });
@@ -249,8 +249,8 @@ impl Driver {
             self.observer.failed();
             return self.ask(PAUSE);
         };
-        or_die("the installation of a snapshot", self.start.disk.install(id));
-        tracing::info!(%id, "metadata begin with a snapshot of the controllers");
+        or_die("installing a metadata snapshot", self.start.disk.install(id));
+        tracing::info!(%id, "installed a metadata snapshot from the controllers");
         self.start.control = control;
         self.go_on();
     }
@@ -262,11 +262,11 @@ impl Driver {
             Err(error) => return self.give_up(&error.to_string()),
         }
         let end = self.start.disk.image.end();
-        tracing::warn!(%end, "batches that were never committed were cut off the metadata log");
+        tracing::warn!(%end, "truncated uncommitted batches from the metadata log");
         self.go_on();
     }
 
-    /// Continues at the new end of the log on disk.
+    /// Resumes fetching from the new log end offset.
     fn go_on(&mut self) {
         let image = &self.start.disk.image;
         self.observer.continue_at(LogPlace { end: image.end(), epoch: image.epoch() });
@@ -275,7 +275,7 @@ impl Driver {
         self.ask(Duration::ZERO);
     }
 
-    /// Publishes the state of this node; logs and stores a change of the leader.
+    /// Publishes this node's status; logs and persists a leader change.
     fn tell(&mut self) {
         let status = status_of(&self.observer, &self.start);
         let now = (status.epoch, status.leader);
@@ -289,24 +289,24 @@ impl Driver {
                     self.note_epoch();
                 }
                 (epoch, None) => {
-                    tracing::info!(%epoch, "no leader of the metadata quorum is known")
+                    tracing::info!(%epoch, "the metadata quorum leader is unknown")
                 }
             }
         }
     }
 
-    /// Writes `quorum-state`, which holds the newest epoch for the next start.
+    /// Writes `quorum-state`, which preserves the latest epoch across restarts.
     fn note_epoch(&self) {
         let (epoch, leader) = self.noted;
         let voters = self.start.voters().keys().map(|key| key.node).collect();
         let state = QuorumState { epoch, leader, voted: None, voters };
         let text = state.render(self.start.control.kraft_version);
-        or_die("a write of quorum-state", self.start.disk.write_quorum_state(&text.into()));
+        or_die("writing quorum-state", self.start.disk.write_quorum_state(&text.into()));
     }
 }
 
 impl ObserverStart {
-    /// The voters in the log, or else those in the configuration.
+    /// The voters recorded in the log, falling back to the configured ones.
     fn voters(&self) -> &VoterSet {
         self.control.voters.as_ref().unwrap_or(&self.static_voters)
     }

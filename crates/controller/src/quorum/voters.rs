@@ -1,7 +1,7 @@
-//! Changes of voters, requested from the active controller: one at a time.
+//! Voter changes on the active controller, one at a time.
 //!
-//! Voters of a static quorum send their description to each new leader. The leader keeps it in memory, and writes it
-//! into the log when the quorum becomes dynamic (KIP-853).
+//! In a static quorum, voters send their description to each new leader. The leader keeps the descriptions in memory
+//! and writes them to the log when the quorum becomes dynamic (KIP-853).
 
 use std::collections::BTreeMap;
 
@@ -13,36 +13,36 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 
-/// A requested change.
+/// A requested voter change.
 #[derive(Debug)]
 pub enum VoterRequest {
     /// Add a voter.
     Add {
         /// The new voter.
         voter: Voter,
-        /// Answer when the change is committed, not when it is in the leader's log.
+        /// Respond once the change is committed rather than once it is appended to the leader's log.
         until_committed: bool,
     },
     /// Remove a voter.
     Remove(ReplicaKey),
-    /// Update where a voter listens and what it supports.
+    /// Update a voter's endpoints and supported versions.
     Describe(Voter),
     /// Upgrade the quorum to kraft.version 1.
     Upgrade {
-        /// Only check whether that is possible.
+        /// Only check whether the upgrade is possible.
         validate_only: bool,
     },
 }
 
-/// Receives the outcome.
+/// Delivers the outcome to the requester.
 pub(super) type Answer = oneshot::Sender<Result<(), Refused>>;
 
-/// The state of a change between the request and its outcome.
+/// The state of a voter change between request and outcome.
 #[derive(Debug, Default)]
 pub(super) struct VoterChanges {
-    /// The request that waits for the current change.
+    /// The request waiting for the current change.
     waiting: Option<Answer>,
-    /// A change was accepted, and is neither committed nor has it failed.
+    /// Whether an accepted change has neither committed nor failed yet.
     under_way: bool,
     /// Whether that request waits until the change is committed.
     until_committed: bool,
@@ -51,18 +51,18 @@ pub(super) struct VoterChanges {
 }
 
 impl VoterChanges {
-    /// Whether a change is under way.
+    /// Whether a change is in progress.
     pub(super) fn is_under_way(&self) -> bool {
         self.under_way
     }
 
-    /// The quorum has accepted a change, whose outcome `answer` gets.
+    /// Starts tracking a change that the quorum has accepted; its outcome is sent to `responder`.
     fn begin(&mut self, answer: Answer, until_committed: bool) {
         (self.waiting, self.until_committed, self.under_way) =
             (Some(answer), until_committed, true);
     }
 
-    /// The change is in the log of this leader.
+    /// Called when the change has been appended to this leader's log.
     pub(super) fn appended(&mut self) {
         if !self.until_committed
             && let Some(answer) = self.waiting.take()
@@ -71,11 +71,11 @@ impl VoterChanges {
         }
     }
 
-    /// The change is committed, or has failed.
+    /// Called when the change has committed or failed.
     pub(super) fn done(&mut self, outcome: Result<(), Refused>) {
         match &outcome {
-            Ok(()) => tracing::info!("the voters have changed"),
-            Err(error) => tracing::warn!(%error, "the voters have not changed"),
+            Ok(()) => tracing::info!("voter change committed"),
+            Err(error) => tracing::warn!(%error, "voter change failed"),
         }
         self.under_way = false;
         if let Some(answer) = self.waiting.take() {
@@ -84,7 +84,7 @@ impl VoterChanges {
         }
     }
 
-    /// This node no longer leads: voters send their descriptions to the next leader.
+    /// Called when this node loses leadership; voters resend their descriptions to the next leader.
     pub(super) fn forget(&mut self) {
         self.described.clear();
     }
@@ -103,7 +103,7 @@ impl Driver {
         let _ = answer.send(outcome);
     }
 
-    /// Returns whether the outcome comes later.
+    /// Returns true if the change was started and completes asynchronously.
     fn change_voters(&mut self, request: VoterRequest) -> Result<bool, Refused> {
         let is_static = self.quorum.control().kraft_version == KRaftVersion::Static;
         let change = match request {
@@ -136,8 +136,8 @@ impl Driver {
         Ok(true)
     }
 
-    /// The static voters, with all that a dynamic quorum needs; the error names a voter that has not sent its
-    /// description yet.
+    /// The static voters with all the details that a dynamic quorum needs. The error identifies a voter that has not
+    /// sent its description yet.
     fn described_voters(&self) -> Result<VoterSet, Refused> {
         let own = self.quorum.own_voter();
         let voter = |key: ReplicaKey| {

@@ -1,6 +1,6 @@
-//! A small machine on a log in memory, run by a driver as a broker does it.
+//! Runs a small state machine on an in-memory log through a driver, as a broker would.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,10 +17,10 @@ use ottla_types::{
 /// How long a request waits for its commit.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Sets a key to a number; the answer is the number that it had before.
+/// Sets a key to a number; the response is the previous value.
 type Set = (&'static str, u8);
 
-/// Why a request was refused.
+/// Why a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refused {
     Loading,
@@ -31,10 +31,10 @@ enum Refused {
 
 type Answer = Result<Option<u8>, Refused>;
 
-/// A key, with its number before the change.
+/// A key and its value before the change.
 type Undo = (Bytes, Option<u8>);
 
-/// Numbers with names.
+/// A map from keys to numbers.
 #[derive(Debug)]
 struct Numbers {
     phase: Phase,
@@ -140,12 +140,12 @@ impl Machine for Numbers {
     }
 }
 
-/// Batches of one record each.
+/// An in-memory log with one record per batch.
 #[derive(Default)]
 struct Memory {
     batches: Vec<Bytes>,
     committed: usize,
-    /// Whether a write is committed at once.
+    /// Whether writes are committed immediately.
     fast: bool,
     refuses: Option<AppendFailure>,
 }
@@ -163,7 +163,7 @@ impl Memory {
         offset(self.batches.len())
     }
 
-    /// A machine that holds the whole log.
+    /// Replays the entire log into a new state machine.
     fn replay(&self) -> Numbers {
         let mut machine = Numbers::new();
         for batch in &self.batches {
@@ -199,7 +199,7 @@ fn at(second: u64) -> Now {
     Now { mono: MonoTime::from_millis(second * 1000), wall: WallTime::from_millis(0) }
 }
 
-/// Executes everything; returns the answers, with the numbers of their requests.
+/// Drains the driver; returns the responses with their request numbers.
 fn run(driver: &mut Driver<Numbers, u32>, log: &mut Memory) -> Vec<(u32, Answer)> {
     let outputs = std::iter::from_fn(|| driver.poll(at(0), log));
     let answers = outputs.map(|output| match output {
@@ -209,7 +209,7 @@ fn run(driver: &mut Driver<Numbers, u32>, log: &mut Memory) -> Vec<(u32, Answer)
     answers.collect()
 }
 
-/// A driver that serves what is in the log.
+/// An active driver that has loaded the log.
 fn serving(log: &mut Memory) -> Driver<Numbers, u32> {
     let mut driver = Driver::new(Numbers::new(), LeaderEpoch(1));
     log.commit();
@@ -238,7 +238,7 @@ fn nothing_is_served_before_the_whole_log_is_committed() {
     log.commit();
     assert_eq!(run(&mut next, &mut log), []);
     next.handle(at(0), ("a", 30), 3);
-    assert_eq!(run(&mut next, &mut log), [], "its own record is not committed");
+    assert_eq!(run(&mut next, &mut log), [], "the request's record is not committed yet");
     log.commit();
     assert_eq!(run(&mut next, &mut log), [(3, Ok(Some(20)))]);
     assert_eq!(next.next_uncommitted(), None);
@@ -297,7 +297,7 @@ fn a_broker_that_loses_the_partition_refuses_what_waits() {
     assert_eq!(run(&mut driver, &mut log), [(1, closed), (2, closed)]);
     log.commit();
     driver.replayed(log.replay(), log.end());
-    driver.tell(|_| panic!("a closed machine is told nothing"));
+    driver.tell(|_| panic!("a closed state machine receives no events"));
     assert_eq!(run(&mut driver, &mut log), []);
     assert_eq!(driver.phase(), Phase::Closed);
 }
@@ -306,7 +306,7 @@ fn a_broker_that_loses_the_partition_refuses_what_waits() {
 fn an_epoch_that_is_skipped_may_have_been_another_brokers() {
     let mut driver: Driver<Numbers, u32> = Driver::new(Numbers::new(), LeaderEpoch(1));
     assert!(driver.leads_in(LeaderEpoch(2)));
-    assert!(driver.leads_in(LeaderEpoch(1)), "an old image");
+    assert!(driver.leads_in(LeaderEpoch(1)), "a stale image is ignored");
     assert!(!driver.leads_in(LeaderEpoch(4)));
     assert_eq!(driver.epoch(), LeaderEpoch(4));
 }

@@ -1,4 +1,4 @@
-//! What the broker adds to the state machine of one kind of coordinator.
+//! The broker-side integration of one kind of coordinator state machine.
 
 use std::sync::Arc;
 
@@ -7,38 +7,38 @@ use ottla_record::Compression;
 
 use super::Shard;
 
-/// One kind of coordinator: its topic, its settings, and the actions that only it has.
+/// A kind of coordinator: its topic, its settings and its specific side effects.
 pub(crate) trait Kind: Sized + Send + Sync + 'static {
-    /// The topic.
+    /// The internal topic that stores the coordinator's state.
     const TOPIC: &'static str;
-    /// What the topic holds, for log lines.
+    /// Describes the topic's contents in log messages.
     const SUBJECT: &'static str;
 
-    /// The coordinator of one partition.
+    /// The state machine for one partition.
     type Machine: Machine;
 
-    /// Creates a machine that is not loaded yet.
+    /// Creates a state machine that is not loaded yet.
     fn machine(&self) -> Self::Machine;
 
-    /// Bytes per read while a partition is loaded.
+    /// Read size in bytes when loading a partition.
     fn load_bytes(&self) -> usize;
 
-    /// Codec of the records in the topic.
+    /// Compression codec for the topic's records.
     fn compression(&self) -> Compression {
         Compression::None
     }
 
-    /// The answer of a broker that is not the coordinator.
+    /// The response to send when this broker is not the coordinator.
     fn not_here(request: Request<Self>) -> Response<Self>;
 
     /// Executes an effect. Must not block: the shard is locked.
     fn carry_out(shard: &Arc<Shard<Self>>, effect: <Self::Machine as Machine>::Effect);
 
-    /// Saves the counters of a machine that is closed.
+    /// Saves the counters of a closed state machine.
     fn retire(&self, _machine: &Self::Machine) {}
 }
 
 /// A request to a coordinator.
 pub(crate) type Request<K> = <<K as Kind>::Machine as Machine>::Request;
-/// A coordinator's answer.
+/// A coordinator's response.
 pub(crate) type Response<K> = <<K as Kind>::Machine as Machine>::Response;

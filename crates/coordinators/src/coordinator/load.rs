@@ -1,8 +1,8 @@
-//! Loading a shard: its partition is read from start to end.
+//! Loads a shard by reading its partition from start to end.
 //!
-//! The records are replayed into a new machine, without any lock; the shard answers `COORDINATOR_LOAD_IN_PROGRESS`
-//! until that machine replaces its own. If the partition cannot be read, this broker is not its coordinator, as in
-//! Kafka.
+//! The records are replayed into a new state machine without holding a lock; the shard responds with
+//! `COORDINATOR_LOAD_IN_PROGRESS` until that state machine is swapped in. As in Kafka, if the partition cannot be read,
+//! this broker is not its coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use super::{Kind, Shard};
 /// Why a partition could not be loaded.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
-    #[error("the partition is gone")]
+    #[error("the partition no longer exists on this broker")]
     Gone,
-    #[error("no batch was found at offset {0}, before the end of the log")]
+    #[error("no batch found at offset {0}, which is below the log end offset")]
     Short(Offset),
-    #[error("the log cannot be read")]
+    #[error("failed to read the log")]
     Read(#[from] ReadError),
-    #[error("a batch cannot be read")]
+    #[error("failed to decode a batch")]
     Batch(#[from] BatchError),
-    #[error("the partition is not served: {0}")]
+    #[error("the partition is unavailable: {0}")]
     NotServed(ErrorCode),
 }
 
 impl LoadError {
-    /// Whose fault it is. A partition may move to another broker while it is loaded.
+    /// Classifies the cause. A partition may move to another broker while it is loading.
     fn blame(&self) -> Blame {
         match self {
             Self::Gone | Self::NotServed(_) => Blame::Client,
@@ -42,7 +42,7 @@ impl LoadError {
     }
 }
 
-/// Loads the shard, then lets it serve.
+/// Loads the shard and then activates it.
 pub(super) async fn run<K: Kind>(shard: Arc<Shard<K>>) {
     let env = shard.env();
     let started = env.clock.now();
@@ -54,7 +54,7 @@ pub(super) async fn run<K: Kind>(shard: Arc<Shard<K>>) {
                 let took = now.since(started);
                 env.loads.record(now.since(MonoTime::ZERO), took.as_secs_f64() * 1000.0);
                 let partition = shard.partition().topic_partition();
-                tracing::debug!(%partition, %end, ?took, "{} loaded", K::SUBJECT);
+                tracing::debug!(%partition, %end, ?took, "finished loading {}", K::SUBJECT);
                 return;
             }
             Err(error) => Some(error),
@@ -69,15 +69,15 @@ pub(super) async fn run<K: Kind>(shard: Arc<Shard<K>>) {
     let source = outcome.as_ref().and_then(std::error::Error::source);
     match &outcome {
         Some(error) if error.blame() == Blame::Client => {
-            tracing::info!(%partition, %error, "{subject} are not loaded");
+            tracing::info!(%partition, %error, "stopped loading {subject}");
         }
-        Some(error) => tracing::error!(%partition, %error, source, "{subject} cannot be loaded"),
+        Some(error) => tracing::error!(%partition, %error, source, "failed to load {subject}"),
         None => tracing::error!(%partition, "loading {subject} panicked"),
     }
     shard.close();
 }
 
-/// Replays the log into a new machine, again and again for as long as no file descriptor is free.
+/// Replays the log into a new state machine, retrying for as long as no file descriptor is available.
 async fn read_when_possible<K: Kind>(
     shard: &Shard<K>,
 ) -> Result<Result<(K::Machine, Offset), LoadError>, JoinError> {
@@ -106,7 +106,7 @@ async fn committed(partition: &Partition, end: Offset) -> Result<(), LoadError> 
     }
 }
 
-/// Replays the whole log; returns its end offset.
+/// Replays the entire log; returns its end offset.
 fn read(
     partition: &Partition,
     chunk: usize,

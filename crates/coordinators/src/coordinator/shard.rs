@@ -1,7 +1,7 @@
-//! One shard: a coordinator's driver under a short lock, with its partition and its timers.
+//! A shard: a coordinator driver behind a briefly held lock, with its partition and timers.
 //!
-//! Every entry point does the same: lock, hand the driver an event, execute what it asks for. The partition's lock is
-//! only taken while the shard's is held, never the other way round.
+//! Every entry point takes the lock, passes an event to the driver and executes its outputs. Lock order: the shard's
+//! lock is taken before the partition's, never the reverse.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ type ShardDriver<K> = Driver<<K as Kind>::Machine, oneshot::Sender<Response<K>>>
 
 struct State<K: Kind> {
     driver: ShardDriver<K>,
-    /// Whether a task waits for the high watermark.
+    /// Whether a task is waiting for the high watermark.
     watched: bool,
     /// The deadline that is registered with the timers.
     armed: Option<MonoTime>,
@@ -62,28 +62,28 @@ impl<K: Kind> Shard<K> {
         &self.env
     }
 
-    /// What the shards share.
+    /// The context shared by all shards.
     pub(crate) fn context(&self) -> &K {
         &self.env.context
     }
 
-    /// Runs a task that outlives the call.
+    /// Spawns a background task.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.env.runtime.spawn(task);
     }
 
-    /// Reads from the machine.
+    /// Runs a read-only closure on the state machine.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&K::Machine) -> T) -> T {
         look(self.state.lock().driver.machine())
     }
 
-    /// The leader epoch in which the shard serves; `None` once it is closed.
+    /// The shard's leader epoch; `None` once it is closed.
     pub(crate) fn epoch(&self) -> Option<LeaderEpoch> {
         let driver = &self.state.lock().driver;
         (driver.phase() != Phase::Closed).then_some(driver.epoch())
     }
 
-    /// Handles a request; `admission` says whether its append may begin a transaction.
+    /// Handles a request; `admission` controls whether its append may begin a transaction.
     pub(super) fn ask(
         self: &Arc<Self>,
         request: Request<K>,
@@ -97,7 +97,7 @@ impl<K: Kind> Shard<K> {
         }
     }
 
-    /// A deadline has come.
+    /// Called when the shard's deadline is reached.
     pub(super) fn timeout(self: &Arc<Self>) {
         self.apply(Admission::default(), |state, now| {
             state.armed.take_if(|at| *at <= now.mono);
@@ -105,24 +105,25 @@ impl<K: Kind> Shard<K> {
         });
     }
 
-    /// Hands the machine an event that is not a request, unless the shard is closed.
+    /// Delivers a non-request event to the state machine, unless the shard is closed.
     pub(crate) fn tell(self: &Arc<Self>, event: impl FnOnce(&mut K::Machine, Now)) {
         self.apply(Admission::default(), |state, now| {
             state.driver.tell(|machine| event(machine, now));
         });
     }
 
-    /// Serves requests with `machine`, which holds the partition up to `end`.
+    /// Activates `machine`, which has replayed the partition up to `end`.
     pub(super) fn loaded(self: &Arc<Self>, machine: K::Machine, end: Offset) {
         self.apply(Admission::default(), |state, _| state.driver.replayed(machine, end));
     }
 
-    /// Closes the shard for good; pending requests are refused.
+    /// Permanently closes the shard; pending requests are rejected.
     pub(super) fn close(self: &Arc<Self>) {
         self.apply(Admission::default(), |state, now| state.driver.close(now));
     }
 
-    /// Notes a later epoch in which this broker leads; false if another broker may have led in between.
+    /// Records a later epoch in which this broker is the leader. Returns false if another broker may have been the
+    /// leader in between.
     pub(super) fn led_in(&self, epoch: LeaderEpoch) -> bool {
         self.state.lock().driver.leads_in(epoch)
     }
@@ -139,7 +140,7 @@ impl<K: Kind> Shard<K> {
         while let Some(output) = state.driver.poll(now, &mut log) {
             match output {
                 Output::Reply { caller, response } => {
-                    // The client may be gone, and with it the receiver.
+                    // The client may have disconnected and dropped the receiver.
                     let _ = caller.send(response);
                 }
                 Output::Effect(effect) => K::carry_out(self, effect),
@@ -161,7 +162,7 @@ impl<K: Kind> Shard<K> {
         }
     }
 
-    /// The offset that the high watermark must reach next; `None` ends the watch.
+    /// The next offset that the high watermark must reach; `None` stops the watcher task.
     fn next_uncommitted(&self) -> Option<Offset> {
         let mut state = self.state.lock();
         let next = state.driver.next_uncommitted();
@@ -176,7 +177,7 @@ impl<K: Kind> Shard<K> {
     }
 }
 
-/// The partition's log, during one event.
+/// The partition's log, borrowed for one event.
 struct ShardLog<'a, K: Kind> {
     shard: &'a Shard<K>,
     /// Whether the event may begin a transaction.
@@ -194,7 +195,7 @@ impl<K: Kind> Log for ShardLog<'_, K> {
         let (partition, subject) = (log.topic_partition(), K::SUBJECT);
         let records = writer.batch(records, env.context.compression(), now.wall.timestamp());
         let records = records.map_err(|error| {
-            tracing::error!(%partition, %error, "a batch of {subject} cannot be built");
+            tracing::error!(%partition, %error, "failed to build a batch of {subject}");
             AppendFailure::Other
         })?;
         let origin = match writer {
@@ -206,9 +207,9 @@ impl<K: Kind> Log for ShardLog<'_, K> {
             Ok(appended) => Ok(appended.last_offset.next()),
             Err(refusal) => {
                 let (code, text) = (refusal.code, refusal.text());
-                // The log directory has logged why it takes no records, and clients repeat their requests.
+                // The log directory has already logged why it rejects appends, and clients retry.
                 if code != ErrorCode::KafkaStorageError {
-                    tracing::warn!(%partition, %code, text, "records of {subject} were not appended");
+                    tracing::warn!(%partition, %code, text, "failed to append records for {subject}");
                 }
                 Err(append_failure(code))
             }
@@ -223,13 +224,13 @@ impl<K: Kind> Log for ShardLog<'_, K> {
 async fn watch<K: Kind>(shard: Arc<Shard<K>>) {
     while let Some(end) = shard.next_uncommitted() {
         match shard.partition.covered(end).await {
-            // `RequestTimedOut` is an early wake-up, because the partition has changed.
+            // `RequestTimedOut` is an early wake-up caused by a partition change.
             Ok(()) | Err(ErrorCode::RequestTimedOut) => {
                 shard.apply(Admission::default(), |_, _| {});
             }
             Err(code) => {
-                // Pending requests are answered after the commit timeout, or when the metadata names another leader.
-                tracing::warn!(partition = %shard.partition.topic_partition(), %code, "not committed");
+                // Pending requests complete after the commit timeout, or when the metadata shows a new leader.
+                tracing::warn!(partition = %shard.partition.topic_partition(), %code, "failed to commit coordinator records");
                 shard.stop_watching();
                 return;
             }

@@ -1,4 +1,4 @@
-//! One task for the deadlines of all shards.
+//! A single task that handles the deadlines of all shards.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use super::{Env, Inner, Kind};
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     queue: Mutex<BTreeSet<(MonoTime, PartitionIndex)>>,
-    /// Notified when the earliest deadline has become earlier.
+    /// Notified when the earliest deadline moves earlier.
     sooner: Notify,
 }
 
@@ -42,7 +42,7 @@ impl Timers {
         self.queue.lock().first().map(|(at, _)| *at)
     }
 
-    /// Takes out the shards whose time has come.
+    /// Removes and returns the shards whose deadlines have passed.
     fn pop_due(&self, now: MonoTime) -> Vec<PartitionIndex> {
         let mut queue = self.queue.lock();
         let mut due = Vec::new();

@@ -1,5 +1,5 @@
-//! Tests of the driver on a partition with real files: records are synced before a request is answered, and the next
-//! coordinator finds all that the last one acknowledged.
+//! Tests the driver on a partition with real files: records are fsynced before the response is sent, and the next
+//! coordinator loads everything that the previous one acknowledged.
 
 use std::future::Future;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::*;
 
 const INDEX: PartitionIndex = PartitionIndex(3);
 
-/// Runs a test with a partition of the offsets topic that this broker leads.
+/// Runs a test with an offsets topic partition that this broker leads.
 fn with_partition<F: Future<Output = ()>>(
     durability: Durability,
     test: impl FnOnce(GroupHandle, Arc<Partition>) -> F,
@@ -40,7 +40,7 @@ fn coordinator() -> GroupHandle {
     GroupHandle::with(&empty_manager(), settings)
 }
 
-/// Asks until the shard is loaded.
+/// Submits a request, retrying until the shard is loaded.
 async fn ask(groups: &GroupHandle, request: Request) -> Response {
     loop {
         let response = match groups.ask_partition(INDEX, request.clone()) {
@@ -134,16 +134,16 @@ fn the_next_coordinator_finds_what_was_committed() {
         for offset in 0..20 {
             assert!(is_ok(&ask(&groups, commit(offset)).await));
             let durable = partition.with_log(|log| log.flushed_to() == log.end_offset());
-            assert_eq!(durable, Some(true), "answered before it was durable");
+            assert_eq!(durable, Some(true), "responded before the commit was durable");
         }
         assert_eq!(committed(&groups).await, Some(19));
-        // Led again in the next epoch: nothing is loaded anew.
+        // Re-elected in the next epoch, so nothing is reloaded.
         groups.shards.partition_led(partition.clone(), LeaderEpoch(1));
         assert_eq!(committed(&groups).await, Some(19));
         let other = coordinator();
         other.shards.partition_led(partition.clone(), LeaderEpoch(2));
         assert_eq!(committed(&other).await, Some(19));
-        // The other coordinator commits, and then the first one leads again: its state is out of date.
+        // The other coordinator commits, then the first is re-elected with stale state.
         assert!(is_ok(&ask(&other, commit(30)).await));
         groups.shards.partition_led(partition, LeaderEpoch(3));
         assert_eq!(committed(&groups).await, Some(30));
@@ -156,7 +156,7 @@ fn a_write_is_enough_where_that_is_all_that_was_asked_for() {
         groups.shards.partition_led(partition, LeaderEpoch(0));
         assert_eq!(committed(&groups).await, None);
         let CoordinatorAnswer::Now(response) = groups.ask_partition(INDEX, commit(5)) else {
-            panic!("the answer had to wait");
+            panic!("the response should be immediate");
         };
         assert!(is_ok(&response));
     });
@@ -189,7 +189,7 @@ fn losing_the_partition_sends_away_who_waits() {
 #[test]
 fn a_refused_append_is_told_and_timers_run_by_themselves() {
     with_partition(Durability::Fsync, async |groups, partition| {
-        // With too few in-sync replicas the append is refused, and the client gets an error.
+        // With too few in-sync replicas the append is rejected, and the client gets an error.
         lead(&partition, false);
         groups.shards.partition_led(partition.clone(), LeaderEpoch(0));
         assert_eq!(committed(&groups).await, None);

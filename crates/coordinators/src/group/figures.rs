@@ -1,4 +1,4 @@
-//! Figures of all shards of this broker, for metrics.
+//! Group coordinator metrics, aggregated over this broker's shards.
 
 use ottla_coordinator::Phase;
 use ottla_group::{Counters, Stats};
@@ -8,15 +8,15 @@ use ottla_group::{Counters, Stats};
 pub struct GroupFigures {
     /// Shards that are being loaded.
     pub loading: usize,
-    /// Shards that serve.
+    /// Active shards.
     pub active: usize,
-    /// Shards that could not be loaded.
+    /// Shards that failed to load.
     pub failed: usize,
     /// Classic groups without members.
     pub empty: usize,
-    /// Classic groups that wait for their members to join.
+    /// Classic groups waiting for their members to join.
     pub preparing_rebalance: usize,
-    /// Classic groups that wait for their leader's assignment.
+    /// Classic groups waiting for their leader's assignment.
     pub completing_rebalance: usize,
     /// Classic groups with an assignment.
     pub stable: usize,
@@ -24,9 +24,9 @@ pub struct GroupFigures {
     pub consumer_empty: usize,
     /// Consumer groups whose assignment is being computed.
     pub consumer_assigning: usize,
-    /// Consumer groups whose members take over their partitions.
+    /// Consumer groups whose members are reconciling their assignments.
     pub consumer_reconciling: usize,
-    /// Consumer groups whose members have their partitions.
+    /// Consumer groups whose members have all reached their target assignment.
     pub consumer_stable: usize,
     /// Share groups without members.
     pub share_empty: usize,
@@ -34,13 +34,13 @@ pub struct GroupFigures {
     pub share_stable: usize,
     /// Streams groups in each of [`Stats::STREAMS_STATES`].
     pub streams: [usize; 5],
-    /// Increases of the epochs of share groups since the start.
+    /// Share group epoch bumps since startup.
     pub share_rebalances: u64,
-    /// The same for streams groups.
+    /// Streams group epoch bumps since startup.
     pub streams_rebalances: u64,
     /// Committed offsets.
     pub offsets: usize,
-    /// Counted since the start, including shards that are closed now.
+    /// Totals since startup, including shards that have since closed.
     pub counters: Counters,
 }
 
@@ -58,7 +58,7 @@ impl GroupFigures {
             + self.consumer_stable
     }
 
-    /// Adds a shard's figures.
+    /// Adds a shard's statistics.
     pub(super) fn add(&mut self, phase: Phase, stats: &Stats) {
         match phase {
             Phase::Loading => self.loading += 1,
@@ -80,7 +80,7 @@ impl GroupFigures {
         self.count(stats);
     }
 
-    /// Adds what a shard has counted.
+    /// Adds a shard's cumulative counters.
     pub(super) fn count(&mut self, stats: &Stats) {
         self.share_rebalances += stats.share_rebalances;
         self.streams_rebalances += stats.streams_rebalances;

@@ -1,4 +1,4 @@
-//! Groups as a [`Kind`] of coordinator.
+//! The group coordinator's [`Kind`] implementation.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use super::{GroupFigures, OFFSETS_TOPIC};
 use crate::coordinator::{Kind, Shard};
 
-/// What all groups share.
+/// State shared by all group shards.
 pub(crate) struct Groups {
     pub(super) settings: ArcSwap<Settings>,
-    /// The topics as consumer groups see them.
+    /// The topic metadata used by consumer groups.
     pub(super) topics: ArcSwap<Arc<dyn Topics>>,
-    /// Counters of shards that are closed.
+    /// Counters of closed shards.
     pub(super) retired: Mutex<GroupFigures>,
 }
 
@@ -30,7 +30,7 @@ impl Groups {
     }
 }
 
-/// The part of the broker's configuration that groups use.
+/// The group-related part of the broker configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) core: GroupConfig,

@@ -1,4 +1,4 @@
-//! The metadata as consumer groups see it: topics, racks, and the times that a group configures for itself.
+//! The metadata used by consumer groups: topics, racks and per-group timing overrides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use ottla_links::SharedImage;
 use ottla_metadata::{ClusterImage, ConfigKind, ImageDelta};
 use ottla_types::{PartitionIndex, TopicId};
 
-/// The topics of an image.
+/// The topics in a metadata image.
 pub(super) struct ImageTopics(pub(super) SharedImage);
 
 impl fmt::Debug for ImageTopics {
@@ -21,7 +21,7 @@ impl fmt::Debug for ImageTopics {
 
 impl Topics for ImageTopics {
     fn version(&self) -> u64 {
-        // Kafka names an image by the last offset that is in it.
+        // Kafka identifies an image by its last offset.
         self.0.end().0.saturating_sub(1)
     }
 
@@ -57,7 +57,7 @@ pub(super) fn changed(delta: &ImageDelta) -> (Vec<Topic>, bool) {
     (names.into_iter().map(Topic::from).collect(), !delta.topics_created.is_empty())
 }
 
-/// Times of the groups that configure their own, within the broker's bounds.
+/// The timeouts and intervals of groups that override them, clamped to the broker's bounds.
 pub(super) fn own_times(
     image: &ClusterImage,
     broker: &ConsumerGroups,
@@ -82,7 +82,7 @@ pub(super) fn share_times(config: &ShareGroupConfig) -> ConsumerTimes {
     ConsumerTimes { session_timeout, heartbeat_interval, assignment_interval }
 }
 
-/// The groups that have settings of their own, each with its value of a key.
+/// The groups that have config overrides, each with a function that looks up an override by key.
 pub(crate) fn configured_groups<'a>(
     image: &'a ClusterImage,
 ) -> impl Iterator<Item = (&'a str, impl Fn(&str) -> Option<&'a str>)> {

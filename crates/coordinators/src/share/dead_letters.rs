@@ -1,7 +1,8 @@
-//! Writes the dead letters of a queue (KIP-1191), with the headers and into the partition that Kafka 4.4 chooses.
+//! Writes a share-partition's dead letters (KIP-1191), using the same headers and target partition as Kafka 4.4.
 //!
-//! A letter is written at least once: until its topic has committed it, the record stays archiving, also for the next
-//! leader. As in Kafka, a topic that is missing or refuses the letter does not hold up the queue.
+//! Dead letters are written at least once: the record stays in the archiving state, even across a leader change, until
+//! the dead-letter topic has committed it. As in Kafka, a missing topic or a rejected write does not block the
+//! share-partition.
 
 use std::sync::Arc;
 
@@ -21,16 +22,16 @@ use super::{Queue, Queues};
 
 const ENABLED: &str = "errors.deadletterqueue.group.enable";
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
-/// Bytes of the source that are read at a time.
+/// Number of bytes read from the source partition at a time.
 const READ_BYTES: usize = 256 << 10;
 
-/// Why letters are not written.
+/// Why dead letters could not be written.
 enum Failure {
     ForNow,
     ForGood(String),
 }
 
-/// Where the letters of a queue go.
+/// The destination of a share-partition's dead letters.
 #[derive(Clone)]
 struct Mailbox {
     name: Str,
@@ -41,8 +42,8 @@ struct Mailbox {
     copies: bool,
 }
 
-/// Writes one batch of the first letters that are due; returns the offset before which all of them are dealt with, or
-/// `None` if it must be tried again. `are_wanted` is false once the group no longer has dead letters.
+/// Writes one batch of the oldest pending dead letters. Returns the offset below which all are handled, or `None` if
+/// the write must be retried. `are_wanted` is false once the group no longer has a dead-letter topic.
 pub(super) async fn write(
     queues: &Queues,
     queue: &Arc<Queue>,
@@ -57,7 +58,7 @@ pub(super) async fn write(
         let mailbox = mailbox(queues, queue).await?;
         let (source, to, letters) = (queue.clone(), mailbox.clone(), due.to_vec());
         let now = queues.replicas.node.clock.wall().timestamp();
-        // The disk may have to read the records, and they may be compressed.
+        // Building the batch may block on disk reads and decompression.
         let batch = tokio::task::spawn_blocking(move || batch(&source, &to, &letters, now)).await;
         let (bytes, batch_end) = batch.map_err(|_| Failure::ForNow)??;
         end = batch_end;
@@ -78,7 +79,7 @@ pub(super) async fn write(
             queues.meters.lost_letters.add(records);
             let (partition, first) =
                 (queue.partition.topic_partition(), due.first()?.records.offsets.start);
-            tracing::warn!(group, %partition, %first, records, why, "records are archived without dead letters");
+            tracing::warn!(group, %partition, %first, records, why, "archiving records without writing dead letters");
         }
     }
     Some(end)
@@ -98,7 +99,7 @@ async fn mailbox(queues: &Queues, queue: &Queue) -> Result<Mailbox, Failure> {
         config(&image, ConfigKind::Group, group, DEAD_LETTER_TOPIC).ok_or(Failure::ForNow)?;
     let (prefix, refuse) = (&broker.shares.dead_letter_prefix, |why| Err(Failure::ForGood(why)));
     if !name.starts_with(prefix) || name.starts_with("__") {
-        return refuse(format!("{DEAD_LETTER_TOPIC} is {name}, and must begin with {prefix}"));
+        return refuse(format!("{DEAD_LETTER_TOPIC} is {name}, but must start with {prefix}"));
     }
     let Some(topic) = image.topic(name) else {
         return match broker.shares.creates_dead_letter_topics {
@@ -107,7 +108,7 @@ async fn mailbox(queues: &Queues, queue: &Queue) -> Result<Mailbox, Failure> {
         };
     };
     if !is_on(ConfigKind::Topic, name, ENABLED) {
-        return refuse(format!("topic {name} needs {ENABLED}=true"));
+        return refuse(format!("topic {name} must have {ENABLED}=true"));
     }
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let partition =
@@ -126,7 +127,7 @@ async fn mailbox(queues: &Queues, queue: &Queue) -> Result<Mailbox, Failure> {
     })
 }
 
-/// The letters wait until the new topic is in the metadata.
+/// Creates the dead-letter topic. Dead letters are retried until it appears in the metadata.
 async fn create(queues: &Queues, name: &str) -> Failure {
     let enabled = CreatableTopicConfig {
         name: Str::from_static(ENABLED),
@@ -146,11 +147,12 @@ async fn create(queues: &Queues, name: &str) -> Failure {
     match answer.and_then(|it| ErrorCode::from_code(it.error_code)) {
         None | Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Failure::ForNow,
         Some(code) if code.retriable() => Failure::ForNow,
-        Some(code) => Failure::ForGood(format!("topic {name} cannot be created: {code}")),
+        Some(code) => Failure::ForGood(format!("failed to create topic {name}: {code}")),
     }
 }
 
-/// As many letters as fit, and the offset after the last. A record that is too large or gone gets one without its content.
+/// Builds a batch of as many dead letters as fit; returns it with the offset after the last one. If a source record is
+/// too large or deleted, its dead letter has no key or value.
 fn batch(
     queue: &Queue,
     to: &Mailbox,
@@ -194,7 +196,7 @@ fn batch(
     Ok((builder.build().map_err(|error| Failure::ForGood(error.to_string()))?, end))
 }
 
-/// The records of one batch of the queue's partition, and the batches after it.
+/// The decoded records of one source batch, and the raw batches after it.
 #[derive(Default)]
 struct Source {
     records: Vec<Record>,
@@ -203,7 +205,7 @@ struct Source {
 }
 
 impl Source {
-    /// Offsets must be asked for in rising order.
+    /// Offsets must be requested in ascending order.
     fn record(&mut self, queue: &Queue, offset: Offset) -> Result<Option<&Record>, Failure> {
         if self.end <= offset {
             let find = |bytes: &Bytes| {
@@ -257,6 +259,8 @@ async fn send(queues: &Queues, to: Mailbox, batch: Bytes) -> Result<(), Failure>
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
         code if code.retriable() && code != ErrorCode::CorruptMessage => Err(Failure::ForNow),
-        code => Err(Failure::ForGood(format!("topic {} refuses them: {code}", to.name))),
+        code => {
+            Err(Failure::ForGood(format!("topic {} rejected the dead letters: {code}", to.name)))
+        }
     }
 }

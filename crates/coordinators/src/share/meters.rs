@@ -1,4 +1,4 @@
-//! What queues count. The metrics are looked up once, so that a request costs a few atomic additions.
+//! Share-partition metrics. They are looked up once, so a request costs only a few atomic additions.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use ottla_metrics::{Counter, Definition, Histogram, Meter, Registry, label, tabl
 use ottla_share::Ack;
 use ottla_types::Offset;
 
-/// Of all queues of the broker. They exist from the start, so that dashboards show zeros.
+/// Broker-wide share-partition metrics. They are registered at startup so that dashboards show zeros.
 pub struct Meters {
-    /// Partitions that a fetch has got an error for.
+    /// Partitions for which a share fetch returned an error.
     pub failed_fetches: Arc<Meter>,
-    /// Partitions whose acknowledgements were not confirmed.
+    /// Partitions whose acknowledgements failed.
     pub failed_acknowledges: Arc<Meter>,
     pub(super) load_time: Arc<Histogram>,
     pub(super) lost_letters: Arc<Counter>,
@@ -29,7 +29,7 @@ impl Meters {
     }
 }
 
-/// Those that one queue marks: its topic's and the broker's.
+/// The meters that one share-partition updates: per topic and broker-wide.
 pub(super) struct QueueMeters {
     fetches: Vec<Arc<Meter>>,
     acknowledges: Vec<Arc<Meter>>,
@@ -61,7 +61,7 @@ impl QueueMeters {
         self.fetches.iter().for_each(|meter| meter.mark(1));
     }
 
-    /// Counts a request, and the acknowledgements that were taken of it.
+    /// Counts an acknowledge request and its accepted acknowledgements.
     pub(super) fn acknowledged(&self, taken: &[(Range<Offset>, Ack)]) {
         self.acknowledges.iter().for_each(|meter| meter.mark(1));
         for (offsets, ack) in taken {

@@ -1,4 +1,4 @@
-//! One share-partition at its leader. Requests are handled under its lock; [its task](super::task) does what takes time.
+//! A share-partition on its leader. Requests are handled under its lock; [its task](super::task) does the slow work.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ use super::meters::QueueMeters;
 use super::{Queues, task};
 use crate::error_code::share_refusal;
 
-/// One partition that this broker leads, as one share group reads it.
+/// One share group's view of a partition that this broker leads.
 pub struct Queue {
     /// The partition.
     pub partition: Arc<Partition>,
@@ -28,13 +28,13 @@ pub struct Queue {
     meters: QueueMeters,
     /// Wakes the task.
     pub(super) work: Notify,
-    /// What is stored, and why no more will be.
+    /// The last persisted revision, and the error that closed the share-partition, if any.
     pub(super) saved: watch::Sender<(Revision, Option<Refusal>)>,
 }
 
 pub(super) struct State {
     pub(super) phase: Phase,
-    /// Fetches that wait for records to come back, or for room.
+    /// Fetches waiting for records to be released or for in-flight capacity.
     waiting: Vec<Weak<Wait>>,
 }
 
@@ -44,29 +44,29 @@ pub(super) enum Phase {
     Closed(Refusal),
 }
 
-/// What a member asks of a queue.
+/// The parameters of a member's fetch from a share-partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Order<'a> {
     /// The member.
     pub member: &'a Member,
-    /// The settings of its group.
+    /// The configuration of the member's group.
     pub config: &'a ShareGroupConfig,
-    /// Whether it may get more records than it asks for.
+    /// Whether the member may receive more records than it requested.
     pub mode: Mode,
-    /// How many it asks for.
+    /// Number of records requested.
     pub records: u32,
-    /// It gets nothing while there are fewer records and fewer bytes than this.
+    /// Nothing is delivered until the requested record count or this many bytes are available.
     pub min_bytes: usize,
-    /// Most bytes, unless the first batch has more.
+    /// Maximum number of bytes, unless the first batch is larger.
     pub max_bytes: usize,
 }
 
-/// What a member gets.
+/// The records delivered to a member.
 #[derive(Debug, Default)]
 pub struct Delivery {
-    /// Whole batches.
+    /// Complete record batches.
     pub records: RecordData,
-    /// The records among them that are locked for it.
+    /// The ranges in those batches that the member has acquired.
     pub acquired: Vec<Acquired>,
 }
 
@@ -105,7 +105,7 @@ impl Queue {
         queue
     }
 
-    /// Wakes `wait` when there may be more to deliver.
+    /// Wakes `wait` when more records may be deliverable.
     pub fn wake_at_change(&self, wait: &Arc<Wait>) {
         let mut state = self.state.lock();
         if state.waiting.len() == state.waiting.capacity() {
@@ -115,18 +115,18 @@ impl Queue {
         self.partition.wake_at_change(wait);
     }
 
-    /// Counts a fetch; returns what the disk must read before the next records can be delivered.
+    /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.fetched();
         let next = self.with(|core| core.wanted(&rules(config), 1))??;
-        // A member takes some hundred records, whatever number of bytes it allows.
+        // A member acquires only a few hundred records, however many bytes it allows.
         self.partition.on_disk(next.start, max_bytes.min(READ_AHEAD_MAX))
     }
 
-    /// Locks the next records for a member; there may be none.
+    /// Acquires the next records for a member; the result may be empty.
     ///
     /// # Errors
-    /// The queue is closed, or the log cannot be read.
+    /// Fails if the share-partition is closed or the log cannot be read.
     pub fn deliver(
         &self,
         now: MonoTime,
@@ -140,7 +140,7 @@ impl Queue {
             self.partition.read_stretch(wanted, order.max_bytes, reach(order.config), buffers)
         };
         let mut delivery = Delivery::default();
-        // Further rounds follow when the task has stored that these have passed over records.
+        // If these rounds only skip records, more rounds follow once the task has persisted the skips.
         for _ in 0..ROUNDS_MAX {
             let Some(wanted) = core.wanted(&rules, order.records) else { break };
             let stretch = read(wanted.clone())?;
@@ -158,7 +158,7 @@ impl Queue {
                 );
             }
             if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
-                // After several deliveries a record comes with fewer others than were read.
+                // A record that has been redelivered several times is acquired with fewer records than were read.
                 let is_less = last.offsets.end < stretch.end.min(wanted.end);
                 let less =
                     is_less.then(|| read(first.offsets.start..last.offsets.end).ok()).flatten();
@@ -176,10 +176,10 @@ impl Queue {
         Ok(delivery)
     }
 
-    /// Takes a member's acknowledgements; they count when the revision is [stored](Self::stored).
+    /// Applies a member's acknowledgements; they take effect once the returned revision is [persisted](Self::stored).
     ///
     /// # Errors
-    /// The member does not hold the records, or the queue is closed.
+    /// Fails if the member has not acquired the records or the share-partition is closed.
     pub fn acknowledge(
         &self,
         now: MonoTime,
@@ -200,17 +200,17 @@ impl Queue {
         Ok(revision)
     }
 
-    /// Waits until the state is read, or the queue is closed.
+    /// Waits until the state is loaded or the share-partition is closed.
     pub async fn loaded(&self) {
         let mut changes = self.saved.subscribe();
         while matches!(self.state.lock().phase, Phase::Loading) && changes.changed().await.is_ok() {
         }
     }
 
-    /// The records that were delivered and are not done, and the member that holds the oldest.
+    /// The delivered records that are not yet complete, and the member that holds the oldest one.
     ///
     /// # Errors
-    /// The queue is closed.
+    /// Fails if the share-partition is closed.
     pub fn pending(&self) -> Result<(Vec<Acquired>, Option<Member>), Refusal> {
         let mut state = self.state.lock();
         let Some(core) = state.serving()? else { return Ok(Default::default()) };
@@ -218,10 +218,11 @@ impl Queue {
         Ok((core.pending().map(|(records, _)| records).collect(), holder))
     }
 
-    /// Frees or rejects records for an administrator; that counts when the revision is [stored](Self::stored).
+    /// Releases or rejects records on behalf of an administrator; takes effect once the returned revision is
+    /// [persisted](Self::stored).
     ///
     /// # Errors
-    /// They are not in flight, or the queue is closed.
+    /// Fails if the records are not in flight or the share-partition is closed.
     pub fn overrule(
         &self,
         config: &ShareGroupConfig,
@@ -234,10 +235,10 @@ impl Queue {
         core.overrule(&rules(config), offsets, rejects).map_err(share_refusal)
     }
 
-    /// Waits until the share coordinator has this revision.
+    /// Waits until the share coordinator has persisted `revision`.
     ///
     /// # Errors
-    /// The queue was closed before.
+    /// Fails if the share-partition is closed first.
     pub async fn stored(&self, revision: Revision) -> Result<(), Refusal> {
         let mut saved = self.saved.subscribe();
         let seen = saved.wait_for(|(saved, why)| revision <= *saved || why.is_some()).await;
@@ -288,7 +289,7 @@ pub(super) fn reach(config: &ShareGroupConfig) -> Reach {
     if config.read_committed { Reach::LastStable } else { Reach::HighWatermark }
 }
 
-/// Reads of the log for one delivery, which bounds how long the lock is held.
+/// Maximum number of log reads per delivery; bounds how long the lock is held.
 const ROUNDS_MAX: usize = 8;
-/// Bytes that are read into the page cache for a member that is far behind, unless the log reads more by itself.
+/// Maximum bytes read ahead into the page cache for a lagging member, unless the log itself reads more.
 const READ_AHEAD_MAX: usize = 1 << 20;

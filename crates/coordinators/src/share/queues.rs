@@ -1,6 +1,7 @@
-//! The queues of this broker. One is loaded at a member's first fetch, and dropped when its group has no session left.
+//! This broker's share-partitions. Each is loaded on a member's first fetch and unloaded when its group has no share
+//! sessions left.
 //!
-//! Locks are taken in this order: the queues, one queue, then the sessions or a partition.
+//! Lock order: the share-partition map, then one share-partition, then the sessions or a partition.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,34 +18,34 @@ use parking_lot::Mutex;
 use super::meters::Meters;
 use super::{Place, Queue, Sessions, ShareStore, own_configs};
 
-/// The partitions that this broker leads, as share groups read them.
+/// Manages the share-partitions that this broker leads.
 pub struct Queues {
-    /// The sessions of their members.
+    /// The members' share sessions.
     pub sessions: Mutex<Sessions>,
-    /// What is counted for all of them.
+    /// Broker-wide metrics.
     pub meters: Meters,
     pub(super) replicas: Arc<ReplicaManager>,
     pub(super) forwarder: Forwarder,
-    /// Apart from those of the store, so that a slow dead letter topic holds up no acknowledgement.
+    /// Separate from the store's connections, so that a slow dead-letter topic does not delay acknowledgements.
     pub(super) letter_links: BrokerLinks,
     pub(super) store: Arc<ShareStore>,
     all: Mutex<HashMap<Group, HashMap<Place, Arc<Queue>>>>,
-    /// The settings of groups without their own, and of those with.
+    /// The default group config, and the configs of groups with overrides.
     configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
 }
 
-/// One queue, for metrics.
+/// Metrics of one share-partition.
 #[derive(Clone, Debug)]
 pub struct QueueFigures {
-    /// Its group.
+    /// The share group.
     pub group: Arc<str>,
-    /// Its topic.
+    /// The topic.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition.
     pub partition: Arc<str>,
-    /// Records from the oldest that is not done to the last that was delivered.
+    /// Number of records from the oldest incomplete record to the last delivered one.
     pub in_flight: u64,
-    /// Records that are not done.
+    /// Number of records that are not yet complete.
     pub lag: u64,
 }
 
@@ -67,12 +68,12 @@ impl Queues {
         }
     }
 
-    /// Whether the cluster's features allow share groups.
+    /// Whether the cluster's finalized features enable share groups.
     pub fn are_enabled(image: &ClusterImage) -> bool {
         1 <= image.feature("share.version")
     }
 
-    /// The settings of a group.
+    /// A group's effective config.
     pub fn config(&self, group: &Group) -> ShareGroupConfig {
         let configs = self.configs.load();
         *configs.1.get(group).unwrap_or(&configs.0)
@@ -94,7 +95,7 @@ impl Queues {
         for queue in self.list() {
             let topic = image.topic_by_id(queue.key.topic);
             let state = topic.and_then(|topic| topic.partitions.get(&queue.key.partition));
-            // After two epochs another broker may have led in between.
+            // If the epoch advanced by two or more, another broker may have been the leader in between.
             let leads = state.is_some_and(|it| {
                 it.leader == Some(self.replicas.node.id()) && it.leader_epoch <= queue.epoch.next()
             });
@@ -111,7 +112,7 @@ impl Queues {
             .for_each(|queue| self.drop_queue(queue, ErrorCode::NotLeaderOrFollower.into()));
     }
 
-    /// The queues that are loaded.
+    /// Metrics for each loaded share-partition.
     pub fn figures(&self) -> Vec<QueueFigures> {
         let figures = |queue: Arc<Queue>| {
             let end = queue.partition.high_watermark();
@@ -131,10 +132,11 @@ impl Queues {
         self.all.lock().values().flat_map(HashMap::values).cloned().collect()
     }
 
-    /// A group's queue; `loads` says whether a missing one is loaded. The caller has a session of the group.
+    /// Looks up a group's share-partition, loading it if it is missing and `loads` is set. The caller must have a share
+    /// session in the group.
     ///
     /// # Errors
-    /// This broker does not lead the partition, or the queue is missing.
+    /// Fails if this broker does not lead the partition, or the share-partition is not loaded.
     pub fn find(
         self: &Arc<Self>,
         group: &Group,
@@ -149,8 +151,7 @@ impl Queues {
         let partition = self.replicas.leader(hosted.as_ref(), Some(place.0), "", place.1)?;
         let epoch = partition.seek(Seek::Latest, Reach::End, -1)?.and_then(|end| end.epoch);
         if !loads {
-            let text =
-                "this broker has delivered nothing of the partition since it became its leader";
+            let text = "this broker has not delivered any records from the partition since becoming its leader";
             return Err(Refusal::with_text(ErrorCode::UnknownTopicOrPartition, text));
         }
         let key = ShareKey {
@@ -163,7 +164,7 @@ impl Queues {
         Ok(queue)
     }
 
-    /// Ends a member's session and releases its records; returns what stores that.
+    /// Closes a member's session and releases its records; returns the revisions that persist the releases.
     pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<Queue>, Revision)> {
         self.sessions.lock().remove(id);
         let (group, member) = id;
@@ -177,14 +178,14 @@ impl Queues {
             .collect()
     }
 
-    /// Ends the sessions that a connection has opened.
+    /// Closes the sessions that a connection opened.
     pub fn disconnected(&self, connection: u64) {
         let sessions = self.sessions.lock().of_connection(connection);
         sessions.iter().for_each(|id| drop(self.end_session(id)));
     }
 
-    /// Drops a queue that no member uses and that would lose nothing, so that the next member reads the state anew: the
-    /// group's offsets may be reset meanwhile. Returns whether it did.
+    /// Unloads a share-partition that is unused and has no state to lose, so that the next member reloads its state:
+    /// the group's offsets may be reset in the meantime. Returns whether it was unloaded.
     pub(super) fn drop_if_unused(&self, queue: &Arc<Queue>) -> bool {
         let is_unused = || !self.sessions.lock().has_group(&queue.key.group);
         if !is_unused() {

@@ -1,4 +1,4 @@
-//! Kafka's five requests to the share coordinator of another broker, each for one share-partition.
+//! Sends Kafka's five share coordinator RPCs to another broker, each for a single share-partition.
 
 use ottla_codec::Str;
 use ottla_links::BrokerLinks;

@@ -1,16 +1,16 @@
-//! Share sessions: the partitions that each member fetches from this broker, and the order of its requests.
+//! Share sessions: the partitions that each member fetches from this broker, and its request sequence.
 //!
-//! A session ends with its last request, or with the connection that opened it.
+//! A session is closed by its final request or when the connection that opened it closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_share::{Group, Member};
 use ottla_types::{ErrorCode, TopicId};
 
-/// A partition as a request names it.
+/// A topic id and partition index, as they appear in a request.
 pub type Place = (TopicId, i32);
 
-/// All share sessions of a broker.
+/// All share sessions on a broker.
 #[derive(Debug, Default)]
 pub struct Sessions {
     all: BTreeMap<(Group, Member), Session>,
@@ -19,7 +19,7 @@ pub struct Sessions {
 
 #[derive(Debug)]
 struct Session {
-    /// Of the next request.
+    /// The epoch expected in the next request.
     epoch: i32,
     connection: u64,
     partitions: BTreeSet<Place>,
@@ -28,13 +28,13 @@ struct Session {
 impl Sessions {
     /// The epoch of a session's first request.
     pub const FIRST: i32 = 0;
-    /// The epoch of its last one.
+    /// The epoch of a session's final request.
     pub const LAST: i32 = -1;
 
-    /// Opens a session in place of the member's earlier one.
+    /// Opens a session, replacing any earlier session of the member.
     ///
     /// # Errors
-    /// There are `most` already.
+    /// Fails if `most` sessions already exist.
     pub fn open(
         &mut self,
         id: &(Group, Member),
@@ -50,10 +50,10 @@ impl Sessions {
         Ok(())
     }
 
-    /// Takes a session's next request.
+    /// Validates a request's epoch and advances the session.
     ///
     /// # Errors
-    /// There is no session, or the request is not its next.
+    /// Fails if there is no session or the epoch is not the expected one.
     pub fn advance(&mut self, id: &(Group, Member), epoch: i32) -> Result<(), ErrorCode> {
         if epoch == Self::FIRST {
             return Err(ErrorCode::InvalidShareSessionEpoch);
@@ -66,7 +66,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// Changes a session's partitions, and returns them; each request begins with another, so that none starves.
+    /// Updates a session's partitions and returns them, rotated on each request so that none starves.
     pub fn update(
         &mut self,
         id: &(Group, Member),
@@ -89,7 +89,7 @@ impl Sessions {
         self.all.contains_key(id)
     }
 
-    /// Sessions, and the partitions of all of them.
+    /// The number of sessions and their total number of partitions.
     pub fn sizes(&self) -> (usize, usize) {
         (self.all.len(), self.all.values().map(|session| session.partitions.len()).sum())
     }

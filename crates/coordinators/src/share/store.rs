@@ -1,4 +1,4 @@
-//! The share coordinators of this broker, and the way to those of others.
+//! This broker's share coordinator shards, and access to the share coordinators on other brokers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use super::{SHARE_TOPIC, remote};
 use crate::coordinator::{self, Coordinator, Kind, Shard};
 use crate::error_code::share_refusal;
 
-/// Where the state of share-partitions is kept.
+/// Reads and writes share-partition state through the share coordinators.
 pub struct ShareStore {
     replicas: Arc<ReplicaManager>,
     links: BrokerLinks,
     shards: Coordinator<Shares>,
 }
 
-/// None of the share coordinator's settings changes while the broker runs.
+/// The share coordinator's settings, none of which is dynamic.
 struct Shares(ShareConfig);
 
 impl Kind for Shares {
@@ -58,7 +58,7 @@ impl Kind for Shares {
 
     fn carry_out(shard: &Arc<Shard<Self>>, Redundant(before): Redundant) {
         if let Err(code) = shard.partition().delete_records(before.to_wire()) {
-            tracing::debug!(partition = %shard.index(), %code, "old share state is not deleted");
+            tracing::debug!(partition = %shard.index(), %code, "failed to prune old share state records");
         }
     }
 }
@@ -73,7 +73,7 @@ impl ShareStore {
         }
     }
 
-    /// How many coordinators here are loading, active, and failed.
+    /// The numbers of loading, active and failed shards on this broker.
     pub fn phases(&self) -> [usize; 3] {
         let all = Vec::from_iter(self.shards.shards().iter().map(|it| it.look(Machine::phase)));
         [Phase::Loading, Phase::Active, Phase::Closed]
@@ -99,7 +99,7 @@ impl ShareStore {
         &self.links
     }
 
-    /// The partition of [`SHARE_TOPIC`] for the text of a [`ShareKey`].
+    /// The [`SHARE_TOPIC`] partition for the string form of a [`ShareKey`].
     pub fn partition_of(&self, key: &str) -> PartitionIndex {
         let node = &self.replicas.node;
         coordinator::partition_of(
@@ -110,10 +110,11 @@ impl ShareStore {
         )
     }
 
-    /// Asks this broker's coordinator at once, so that requests keep their order.
+    /// Submits a request to the local coordinator immediately, before the future is polled, so that requests stay in
+    /// order.
     ///
     /// # Errors
-    /// This broker is not the coordinator, or that refuses.
+    /// Fails if this broker is not the coordinator or the coordinator rejects the request.
     pub fn ask_here(
         &self,
         key: ShareKey,
@@ -131,7 +132,7 @@ impl ShareStore {
         }
     }
 
-    /// Asks the coordinator once, wherever it is.
+    /// Sends a request to the local or remote coordinator, without retrying.
     pub(super) async fn call(&self, key: &ShareKey, ask: Ask) -> Result<Stored, Refusal> {
         let leader =
             self.replicas.node.image.load().topic(SHARE_TOPIC).and_then(|topic| {
@@ -143,21 +144,20 @@ impl ShareStore {
             }
             Some(leader) => remote::call(&self.links, leader, key, ask).await,
             None => {
-                let text =
-                    "the topic __share_group_state is not made yet, or its partition has no leader";
+                let text = "the __share_group_state topic has not been created yet, or its partition has no leader";
                 Err(Refusal::with_text(ErrorCode::CoordinatorNotAvailable, text))
             }
         }
     }
 
-    /// Asks about each of a group's partitions, again and again while errors pass, for a limited time.
+    /// Sends a request for each of a group's partitions, retrying retriable errors for a limited time.
     pub async fn call_all(
         self: &Arc<Self>,
         group: &str,
         partitions: &PartitionSet,
         ask: impl Fn(TopicId, PartitionIndex) -> Ask,
     ) -> Vec<(ShareKey, Result<Stored, Refusal>)> {
-        // Less than the group's coordinator waits before it hands the same work out again.
+        // Shorter than the interval after which the group coordinator reissues the same work.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
         let (mut calls, mut results) = (JoinSet::new(), Vec::new());
         for (topic, indexes) in partitions {
@@ -198,7 +198,7 @@ impl ShareStore {
     }
 }
 
-/// Whether another attempt may succeed. A coordinator may not know a new topic yet.
+/// Whether a retry may succeed. A coordinator may not have the metadata of a new topic yet.
 pub(super) fn passes(refusal: &Refusal) -> bool {
     use ErrorCode as E;
     matches!(
@@ -213,5 +213,5 @@ pub(super) fn passes(refusal: &Refusal) -> bool {
 
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Calls for one group at a time.
+/// Maximum number of concurrent calls per group.
 const CALLS_MAX: usize = 64;

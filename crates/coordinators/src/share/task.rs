@@ -1,6 +1,8 @@
-//! The task of a queue: reads its state, writes the changes, lets locks expire, and has dead letters written.
+//! A share-partition's background task: loads its state, persists changes, expires acquisition locks and writes dead
+//! letters.
 //!
-//! One write is under way at a time, and the next has all that has changed meanwhile, so members share their commits.
+//! Only one write is in flight at a time, and the next includes everything that changed in the meantime, so members
+//! share commits.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,12 +20,12 @@ use super::store::{PAUSE_MAX, PAUSE_MIN, passes};
 use super::{Queue, Queues, dead_letters};
 use crate::error_code::told_to_members;
 
-/// Runs until the queue is dropped.
+/// Runs until the share-partition is unloaded.
 pub(super) async fn run(queues: Arc<Queues>, queue: Arc<Queue>) {
     let task = Task { queues, queue, letters: Notify::new() };
     let why = match task.load().await {
         Err(why) => why,
-        // Acknowledgements are stored even while the dead letter topic has no leader.
+        // Acknowledgements are persisted even while the dead-letter topic has no leader.
         Ok(epoch) => tokio::select! {
             Err(why) = task.store_changes(epoch) => why,
             Err(why) = task.write_dead_letters() => why,
@@ -35,7 +37,7 @@ pub(super) async fn run(queues: Arc<Queues>, queue: Arc<Queue>) {
 struct Task {
     queues: Arc<Queues>,
     queue: Arc<Queue>,
-    /// Says that dead letters may be due.
+    /// Notified when dead letters may be pending.
     letters: Notify,
 }
 
@@ -118,7 +120,8 @@ impl Task {
         let start = match records.start {
             Some(start) => start,
             None => {
-                // Stored before the first delivery: a later leader would choose a later end of the log.
+                // Persist the start offset before the first delivery; otherwise a later leader would pick a later log
+                // end offset.
                 let start = self.first_offset().await?;
                 let update = Update { start: Some(start), complete: Some(0), batches: Vec::new() };
                 self.call(Ask::Write(Some(state_epoch), Some(queue.epoch), update)).await?;
@@ -149,7 +152,7 @@ impl Task {
                 )
             }
         };
-        // Records that were acknowledged before the group's first fetch are not among the latest.
+        // Records acknowledged to producers before the group's first fetch must be below the "latest" start offset.
         if let Some(pending) = PendingCommits::of_unsynced([self.queue.partition.clone()]) {
             pending.wait().await;
         }
@@ -167,7 +170,7 @@ impl Task {
         }
     }
 
-    /// Asks the share coordinator until it agrees or refuses for good.
+    /// Calls the share coordinator, retrying until it succeeds or returns a non-retriable error.
     async fn call(&self, ask: Ask) -> Result<Stored, Refusal> {
         let (key, mut pause) = (&self.queue.key, PAUSE_MIN);
         loop {
@@ -175,7 +178,7 @@ impl Task {
                 Ok(stored) => return Ok(stored),
                 Err(refusal) if passes(&refusal) => self.pause(pause).await?,
                 Err(refusal) => {
-                    tracing::debug!(%key, code = %refusal.code, "the share coordinator refuses");
+                    tracing::debug!(%key, code = %refusal.code, "the share coordinator rejected the request");
                     return Err(told_to_members(&refusal));
                 }
             }

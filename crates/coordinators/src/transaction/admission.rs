@@ -1,9 +1,9 @@
-//! Before a transaction begins in a partition, the partition's leader asks the transaction's coordinator. For newer
-//! clients the coordinator adds the partition to the transaction (KIP-890), for older ones it checks that they have
-//! added it.
+//! Transaction verification: before a transaction first writes to a partition, the leader checks with the transaction
+//! coordinator. For newer clients the coordinator adds the partition to the transaction (KIP-890); for older clients it
+//! verifies that they have added it.
 //!
-//! Each transaction has a request of its own, while Kafka's leaders collect several in one: our coordinator answers
-//! only once the producer's last transaction is done, and no producer should wait for another's.
+//! Each transaction gets its own request, whereas Kafka batches several into one. Ottla's coordinator responds only
+//! after the producer's previous transaction has completed, and no producer should wait for another's transaction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,17 +24,17 @@ use super::{TRANSACTION_TOPIC, partition_of};
 use crate::error_code::txn_error;
 use crate::transaction::TransactionHandle;
 
-/// Partitions in which a transaction is about to begin.
+/// Partitions that a transaction is about to write to for the first time.
 pub struct Entry {
     /// The transactional id.
     pub id: TransactionalId,
-    /// Its producer.
+    /// The producer id and epoch.
     pub producer: Credentials,
     /// Never empty.
     pub partitions: BTreeSet<TopicPartition>,
-    /// Whether the coordinator adds them, or only checks that the client did.
+    /// Whether the coordinator adds the partitions or only verifies that the client did.
     pub adds: bool,
-    /// Whether the client knows `TRANSACTION_ABORTABLE`.
+    /// Whether the client supports `TRANSACTION_ABORTABLE`.
     pub knows_abortable: bool,
 }
 
@@ -42,15 +42,15 @@ pub struct Entry {
 pub(crate) type Outcomes = BTreeMap<TopicPartition, ErrorCode>;
 
 impl Entry {
-    /// Asks the coordinator once; returns error codes that the client understands.
+    /// Sends the request to the coordinator once; returns error codes that the client understands.
     pub async fn ask(&self, verifier: &Verifier) -> Outcomes {
         let node = verifier.node();
         let (registry, begun) = (&node.metrics, node.clock.now());
         let mut outcomes = self.exchange(verifier).await;
         if node.is_out_of_touch() {
-            // Other brokers may lead the partitions and coordinate by now, and may allow what is refused here. This
-            // error makes clients look for them; after Kafka's errors they would stay here while this broker is cut
-            // off.
+            // This broker is isolated, so other brokers may have taken over as leader and coordinator and may accept
+            // what is rejected here. This error makes clients refresh their metadata; Kafka's errors would keep them on
+            // this broker.
             let refused = outcomes.values_mut().filter(|code| **code != ErrorCode::None);
             refused.for_each(|code| *code = ErrorCode::NotLeaderOrFollower);
         }
@@ -87,13 +87,13 @@ impl Entry {
         match verifier.links.send(coordinator, &self.wire()).await {
             Ok(response) => self.read(response),
             Err(error) => {
-                tracing::debug!(%coordinator, %error, "a coordinator does not answer");
+                tracing::debug!(%coordinator, %error, "verification request to the transaction coordinator failed");
                 self.all(ErrorCode::NetworkException)
             }
         }
     }
 
-    /// Repeats the request for a while if the producer's last transaction is still being ended.
+    /// Retries for a limited time while the producer's previous transaction is still completing.
     pub async fn ask_patiently(&self, verifier: &Verifier) -> Outcomes {
         let node = verifier.node();
         let config = node.config.load_full();
@@ -146,12 +146,12 @@ impl Entry {
         AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() }
     }
 
-    /// Reads the coordinator's error codes. A partition without one gets `UnknownServerError`.
+    /// Extracts the coordinator's error codes. A partition without a result gets `UnknownServerError`.
     fn read(&self, response: AddPartitionsToTxnResponse) -> Outcomes {
         let code = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         match code(response.error_code) {
             ErrorCode::None => {}
-            // The coordinator has refused this broker, not the client.
+            // The coordinator denied this broker, not the client.
             ErrorCode::ClusterAuthorizationFailed => return self.all(ErrorCode::InvalidTxnState),
             error => return self.all(error),
         }
@@ -171,7 +171,7 @@ impl Entry {
     }
 }
 
-/// Error codes for these partitions, from a shard's answer.
+/// Converts a shard's response into an error code for each of `partitions`.
 pub fn outcomes(partitions: &BTreeSet<TopicPartition>, answer: Response) -> Outcomes {
     let all = |code| partitions.iter().map(|partition| (partition.clone(), code)).collect();
     match answer {
@@ -185,7 +185,7 @@ pub fn outcomes(partitions: &BTreeSet<TopicPartition>, answer: Response) -> Outc
         Response::AddPartitions(Err(error)) | Response::VerifyPartitions(Err(error)) => {
             all(txn_error(error))
         }
-        _ => unreachable!("partitions were asked about"),
+        _ => unreachable!("unexpected response to an add or verify partitions request"),
     }
 }
 
@@ -196,11 +196,11 @@ fn coordinator(node: &NodeContext, id: &TransactionalId) -> Option<NodeId> {
     state.leader.filter(|leader| image.is_active(*leader))
 }
 
-/// Asks coordinators of transactions, each producer's requests in order.
+/// Sends verification requests to transaction coordinators, preserving each producer's request order.
 pub struct Verifier {
     transactions: TransactionHandle,
     links: Arc<BrokerLinks>,
-    /// The order of the requests of each producer.
+    /// Per-producer request ordering.
     pub queues: Arc<ProducerQueues>,
 }
 
@@ -214,18 +214,18 @@ impl Verifier {
     }
 }
 
-/// Keeps the requests of a producer in order while its coordinator is asked.
+/// Keeps each producer's requests in order while verification is in progress.
 #[derive(Debug, Default)]
 pub struct ProducerQueues(Mutex<Queues>);
 
 #[derive(Debug, Default)]
 struct Queues {
     entered: u64,
-    /// The last turn of each producer: its number, and a receiver that completes when the turn is over.
+    /// Each producer's most recent turn: its number, and a receiver that completes when the turn ends.
     last: HashMap<ProducerId, (u64, oneshot::Receiver<()>)>,
 }
 
-/// The turn of one request of a producer. When it is dropped, the turn of the next request comes.
+/// A request's position in its producer's queue. Dropping it lets the next request proceed.
 pub struct Turn {
     queues: Arc<ProducerQueues>,
     producer: ProducerId,
@@ -235,12 +235,12 @@ pub struct Turn {
 }
 
 impl ProducerQueues {
-    /// Whether a request of this producer has its turn or waits for it.
+    /// Whether this producer has a running or queued request.
     pub fn is_taken(&self, producer: ProducerId) -> bool {
         self.0.lock().last.contains_key(&producer)
     }
 
-    /// Queues a request behind the earlier ones of the same producer.
+    /// Queues a request after the producer's earlier requests.
     pub fn enter(self: &Arc<Self>, producer: ProducerId) -> Turn {
         let (done, after) = oneshot::channel();
         let mut queues = self.0.lock();
@@ -253,10 +253,10 @@ impl ProducerQueues {
 }
 
 impl Turn {
-    /// Completes when the turns of all earlier requests are over.
+    /// Waits until all earlier requests have finished.
     pub async fn comes(&mut self) {
         if let Some(before) = self.before.take() {
-            // The sender sends nothing: it is dropped when the earlier turn is over.
+            // Nothing is ever sent: the sender is dropped when the earlier turn ends.
             let _ = before.await;
         }
     }

@@ -1,4 +1,4 @@
-//! Transactions as a [`Kind`] of coordinator.
+//! The transaction coordinator's [`Kind`] implementation.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -12,13 +12,13 @@ use super::markers::{self, Delivery, Due};
 use crate::coordinator::{Kind, Shard};
 use crate::producer_ids::ProducerIds;
 
-/// What all transactions share.
+/// State shared by all transaction shards.
 pub(crate) struct Transactions {
     pub(super) settings: ArcSwap<Settings>,
     producer_ids: ProducerIds,
     /// Markers to be written.
     markers: mpsc::UnboundedSender<Due>,
-    /// How many of these wait because their partitions have no leader.
+    /// Number of markers waiting for their partitions to get a leader.
     pub(super) without_leader: Arc<AtomicUsize>,
 }
 
@@ -29,7 +29,7 @@ impl Transactions {
         delivery: &Arc<Delivery>,
         producer_ids: ProducerIds,
     ) -> Self {
-        // Unbounded, but there are no more markers than transactions that end, and these are in memory anyway.
+        // Unbounded, but limited by the number of completing transactions, which are in memory anyway.
         let (markers, due) = mpsc::unbounded_channel();
         let without_leader = Arc::new(AtomicUsize::new(0));
         tokio::spawn(markers::run(Arc::downgrade(delivery), due, without_leader.clone()));
@@ -37,7 +37,7 @@ impl Transactions {
     }
 }
 
-/// The part of the broker's configuration that transactions use.
+/// The transaction-related part of the broker configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) core: TxnConfig,

@@ -1,5 +1,5 @@
-//! Ends transactions in the partitions that they wrote to: sends markers to the leaders of these partitions, in one
-//! request at a time for each broker, and repeats them until every partition has its marker.
+//! Completes transactions by sending markers to the leaders of their partitions. Each broker has at most one request in
+//! flight, and markers are retried until every partition has written its marker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,17 +22,17 @@ use crate::coordinator::Shard;
 use crate::group::GroupHandle;
 use crate::write_markers::write_markers;
 
-/// Pause before a marker is sent again that the leader did not write.
+/// Backoff before resending a marker that the leader did not write.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Markers that a shard wants to be written.
+/// Markers that a shard needs written.
 pub(super) struct Due {
     pub(super) shard: Weak<Shard<Transactions>>,
     pub(super) markers: Markers,
 }
 
 impl Due {
-    /// Tells the shard which partitions are done.
+    /// Reports the completed partitions to the shard.
     fn done(&self, partitions: &BTreeSet<TopicPartition>) {
         if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
             let Markers { id, producer, .. } = &self.markers;
@@ -42,17 +42,17 @@ impl Due {
         }
     }
 
-    /// The same markers, for some of the partitions.
+    /// The same markers for a subset of the partitions.
     fn with(&self, partitions: BTreeSet<TopicPartition>) -> Self {
         let markers = Markers { partitions, ..self.markers.clone() };
         Self { shard: self.shard.clone(), markers }
     }
 }
 
-/// The broker that gets the markers; `None` while their partitions have no leader.
+/// The destination broker; `None` while the partitions have no leader.
 type Target = Option<NodeId>;
 
-/// What markers are delivered with.
+/// Sends markers to local and remote partition leaders.
 pub(super) struct Delivery {
     pub(super) replicas: Arc<ReplicaManager>,
     pub(super) groups: GroupHandle,
@@ -80,7 +80,7 @@ pub(super) async fn run(
                     again
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a delivery of markers failed");
+                    tracing::error!(%error, "the marker send task failed");
                     return;
                 }
             },
@@ -102,7 +102,7 @@ pub(super) async fn run(
     }
 }
 
-/// Groups markers by the leaders of their partitions. Partitions that do not exist any more need none.
+/// Groups markers by partition leader. Deleted partitions need no marker.
 fn sort(node: &NodeContext, due: &Due, waiting: &mut BTreeMap<Target, Vec<Due>>) {
     let image = node.image.load();
     let mut by_leader: BTreeMap<Target, BTreeSet<TopicPartition>> = BTreeMap::new();
@@ -125,15 +125,15 @@ fn sort(node: &NodeContext, due: &Due, waiting: &mut BTreeMap<Target, Vec<Due>>)
     }
 }
 
-/// Results from one broker, by producer id. A transaction has two of them if the broker became the leader of another of
-/// its partitions meanwhile.
+/// One broker's results, by producer id. A transaction has two results if the broker became the leader of another of
+/// its partitions in the meantime.
 type Results = HashMap<i64, Vec<WritableTxnMarkerResult>>;
 
 impl Delivery {
-    /// Sends markers to a broker; returns those that must be sent again.
+    /// Sends markers to a broker; returns those that must be retried.
     async fn deliver(&self, target: Target, mut due: Vec<Due>) -> Vec<Due> {
         let mut markers = Vec::new();
-        // A closed shard has lost its partition: the new coordinator writes these markers.
+        // A closed shard has lost its partition, so the new coordinator writes its markers.
         due.retain(|due| {
             let epoch = due.shard.upgrade().and_then(|shard| shard.epoch());
             markers.extend(epoch.map(|epoch| wire(&due.markers, epoch.to_wire())));
@@ -150,9 +150,11 @@ impl Delivery {
             Some(node) => {
                 let request = WriteTxnMarkersRequest { markers };
                 let sent = self.links.send(node, &request).await;
-                sent.inspect_err(|error| tracing::debug!(%node, %error, "markers are not written"))
-                    .map(|response| response.markers)
-                    .ok()
+                sent.inspect_err(
+                    |error| tracing::debug!(%node, %error, "failed to send transaction markers"),
+                )
+                .map(|response| response.markers)
+                .ok()
             }
         };
         let mut results = Results::new();
@@ -167,14 +169,15 @@ impl Delivery {
     }
 }
 
-/// Tells the shard which partitions are done; returns the rest.
+/// Reports the completed partitions to the shard; returns the remaining markers.
 fn settle(mut due: Due, results: &Results) -> Option<Due> {
     let (id, producer) = (due.markers.id.clone(), due.markers.producer);
     let of_producer = results.get(&producer.0.to_wire()).map_or(&[][..], Vec::as_slice);
     let mut done = BTreeSet::new();
     due.markers.partitions.retain(|partition| {
         match of_producer.iter().find_map(|result| code_of(result, partition)) {
-            // `InvalidProducerEpoch`: a newer epoch has written there, so this transaction had its marker before.
+            // `InvalidProducerEpoch` means that a newer epoch has written to the partition, so this transaction's
+            // marker is already there.
             Some(
                 ErrorCode::None
                 | ErrorCode::InvalidProducerEpoch
@@ -185,11 +188,11 @@ fn settle(mut due: Due, results: &Results) -> Option<Due> {
                 false
             }
             Some(ErrorCode::TransactionCoordinatorFenced) => {
-                tracing::warn!(%id, %partition, "a newer coordinator ends this transaction");
+                tracing::warn!(%id, %partition, "coordinator fenced; a newer coordinator will complete this transaction");
                 false
             }
             other => {
-                tracing::debug!(%id, %partition, ?other, "a marker is to be written again");
+                tracing::debug!(%id, %partition, ?other, "retrying transaction marker");
                 true
             }
         }
@@ -264,7 +267,7 @@ mod tests {
 
     #[test]
     fn each_part_of_a_transaction_finds_its_own_result() {
-        // Partition 2 was led by another broker when the markers were first due.
+        // Partition 2 had a different leader when the markers were first queued.
         let lost = ErrorCode::NotLeaderOrFollower;
         let written =
             vec![result(&[(0, ErrorCode::None), (1, lost)]), result(&[(2, ErrorCode::None)])];
@@ -275,6 +278,6 @@ mod tests {
         };
         assert_eq!(left(&[0, 1]), Some(vec![1]));
         assert_eq!(left(&[2]), None);
-        assert_eq!(left(&[3]), Some(vec![3]), "it has no result");
+        assert_eq!(left(&[3]), Some(vec![3]), "a partition without a result is retried");
     }
 }

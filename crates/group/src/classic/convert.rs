@@ -1,4 +1,4 @@
-//! Turns a consumer group that has only classic members left into a classic group (KIP-848).
+//! Downgrades a consumer group to a classic group once only classic members remain (KIP-848).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::subscription::CONSUMER;
 use crate::topics::Topics;
 
 impl ClassicGroup {
-    /// The stable classic group of a consumer group's classic members, without the members in
-    /// `gone`. `None` if they have no assignor in common.
+    /// Builds a stable classic group from a consumer group's classic members, excluding those in `leaving`. Returns
+    /// `None` if they have no assignor in common.
     pub(crate) fn from_consumer(
         group: &ConsumerGroup,
         gone: &BTreeSet<MemberId>,
@@ -35,7 +35,7 @@ impl ClassicGroup {
             let timeout = |millis: i32| Duration::from_millis(u64::try_from(millis).unwrap_or(0));
             let member = Member::loaded(
                 id.clone(),
-                // A damaged log may have a static id twice.
+                // A corrupt log may contain duplicate instance ids.
                 said.instance.clone().filter(|instance| !classic.has_instance(instance)),
                 (said.client_id.clone(), said.client_host.clone()),
                 (timeout(part.session_timeout_ms), timeout(said.rebalance_timeout_ms)),
@@ -56,8 +56,8 @@ impl ClassicGroup {
         Some(classic)
     }
 
-    /// Resumes a classic group whose change to a consumer group could not be written to the log.
-    /// Requests of its members were refused meanwhile, so the members join again.
+    /// Resumes a classic group after its upgrade to a consumer group failed to be written to the log. The members'
+    /// requests were rejected in the meantime, so the members must rejoin.
     pub(crate) fn resume(&mut self, fx: &mut Effects, now: Now) {
         self.start_all_sessions(fx, now);
         match self.state {

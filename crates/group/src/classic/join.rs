@@ -1,4 +1,4 @@
-//! JoinGroup: which members are let in, and whether the group must rebalance for them.
+//! JoinGroup: admits members and decides whether the group must rebalance.
 
 use bytes::Bytes;
 use ottla_types::Uuid;
@@ -11,10 +11,11 @@ use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
 use crate::state::{Gathering, State};
 
 impl ClassicGroup {
-    /// Handles a join. It is answered at once, or at the end of the rebalance it takes part in.
+    /// Handles a JoinGroup request. The response is sent immediately, or when the join phase of the rebalance
+    /// completes.
     ///
     /// # Errors
-    /// If the join was refused; then nothing has changed and no response was sent.
+    /// Fails if the join is rejected. In that case nothing has changed and no response has been sent.
     pub(crate) fn join(
         &mut self,
         fx: &mut Effects,
@@ -40,9 +41,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the size limit allows the member. During a rebalance only members that have joined
-    /// it count: a group may be larger than the limit if the limit was lowered, and then the last
-    /// members to join again are refused.
+    /// Whether the size limit allows the member to join. During a rebalance only members that have rejoined are
+    /// counted: if the limit was lowered below the group's size, the last members to rejoin are rejected.
     fn has_room_for(&self, fx: &Effects, id: &MemberId) -> bool {
         let member = self.members.get(id);
         match self.state {
@@ -77,8 +77,8 @@ impl ClassicGroup {
             self.enter(fx, now, request, id, token);
             return Ok(());
         }
-        // The client must come back with its id before it takes part in a rebalance. Otherwise a
-        // client that retries joins would leave dead members behind (KIP-394).
+        // The client must rejoin with its member id before it takes part in a rebalance. Otherwise a client that
+        // retries its join would leave dead members in the group (KIP-394).
         if fx.config.pending_members_max <= self.pending_join.len() {
             return Err((MemberId::default(), GroupError::GroupMaxSizeReached));
         }
@@ -98,7 +98,7 @@ impl ClassicGroup {
         let id = request.member.clone();
         if self.pending_join.contains(&id) {
             if request.instance.is_some() {
-                // Only dynamic members are given an id before they join.
+                // Only dynamic members can be pending.
                 return Err((id, GroupError::UnknownServerError));
             }
             self.enter(fx, now, request, id, token);
@@ -107,16 +107,16 @@ impl ClassicGroup {
         if let Err(error) = self.check_member(&id, request.instance.as_ref()) {
             return Err((id, error));
         }
-        let member = self.members.get(&id).expect("checked above");
+        let member = self.members.get(&id).expect("membership was checked above");
         let same = member.protocols == request.protocols;
         match self.state {
             State::PreparingRebalance(_) => self.rejoin(fx, now, request, token),
-            // The client may have missed the response to its join.
+            // The client may have missed its JoinGroup response.
             State::CompletingRebalance if same => {
                 fx.reply(token, Response::JoinGroup(self.joined(&id)));
             }
-            // If the leader joins, the group rebalances even if its metadata is the same: the
-            // number of partitions of its topics may have changed.
+            // A join from the leader triggers a rebalance even if its metadata is unchanged, because the partition
+            // counts of its topics may have changed.
             State::Stable if same && self.leader.as_ref() != Some(&id) => {
                 fx.reply(token, Response::JoinGroup(self.joined(&id)));
             }
@@ -159,8 +159,8 @@ impl ClassicGroup {
         };
         self.add(member, &request.protocol_type);
         self.park_join(fx, &id, token);
-        // The member cannot send heartbeats while its join is parked, and a lost connection goes
-        // unnoticed. A long first session removes it if it is dead.
+        // The member cannot send heartbeats while its join is parked, and a lost connection goes unnoticed. A long
+        // initial session timeout removes the member if it is dead.
         fx.start_session(now, &self.id, &id, fx.config.new_member_join_timeout);
         self.rebalance_or_complete(fx, now);
     }
@@ -184,7 +184,7 @@ impl ClassicGroup {
         token: Token,
     ) {
         self.count_protocols(&request.protocols, true);
-        let member = self.members.get_mut(id).expect("a member is updated");
+        let member = self.members.get_mut(id).expect("the member to update must exist");
         member.rebalance_timeout = request.rebalance_timeout;
         member.session_timeout = request.session_timeout;
         let before = std::mem::replace(&mut member.protocols, request.protocols);
@@ -192,7 +192,7 @@ impl ClassicGroup {
         self.park_join(fx, id, token);
     }
 
-    /// The response to the join of a member.
+    /// Builds the JoinGroup response for a member.
     pub(super) fn joined(&self, id: &MemberId) -> JoinGroupResponse {
         let leads = self.leader.as_ref() == Some(id);
         JoinGroupResponse {
@@ -208,8 +208,8 @@ impl ClassicGroup {
     }
 }
 
-/// Copies metadata out of the request's frame, so that the member does not keep the frame in
-/// memory, and drops repeated names.
+/// Copies the metadata out of the request buffer, so that the member does not keep the buffer alive, and drops
+/// duplicate protocol names.
 pub(crate) fn own_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
     let mut owned: Vec<(ProtocolName, Bytes)> = Vec::with_capacity(protocols.len());
     for (name, metadata) in protocols.drain(..) {
@@ -220,10 +220,10 @@ pub(crate) fn own_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
     *protocols = owned;
 }
 
-/// Kafka's form: the instance id or the client id, and a UUID with its usual hyphens.
+/// Generates a member id in Kafka's format: the instance id or client id, followed by a hyphenated UUID.
 fn new_member_id(instance: Option<&InstanceId>, client_id: &str, random: Uuid) -> MemberId {
     let mut id = instance.map_or(client_id, InstanceId::as_str).to_owned();
-    // A string of Kafka has a length limit: a long client id is cut to make room for the UUID.
+    // Kafka strings have a length limit, so a long client id is truncated to leave space for the UUID.
     while STRING_MAX < id.len() + UUID_LEN {
         id.pop();
     }
@@ -236,9 +236,9 @@ fn new_member_id(instance: Option<&InstanceId>, client_id: &str, random: Uuid) -
     MemberId::from(id)
 }
 
-/// Longest string that Kafka's formats can hold, in bytes.
+/// The maximum length of a string in Kafka's formats, in bytes.
 const STRING_MAX: usize = 0x7fff;
-/// Length of a UUID with its hyphens and the hyphen in front, in bytes.
+/// The length of a hyphenated UUID plus the leading hyphen, in bytes.
 const UUID_LEN: usize = 37;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! LeaveGroup: removes members at once. An administrator may remove static members too (KIP-345).
+//! LeaveGroup: removes members immediately. An administrator may also remove static members (KIP-345).
 
 use super::ClassicGroup;
 use crate::api::{GroupError, LeavingMember, LeftMember};

@@ -26,8 +26,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase early if all members have joined. The first join phase of a group always
-    /// takes its full time.
+    /// Completes the join phase early if all members have joined. The initial join phase always waits for its full
+    /// delay.
     pub(super) fn complete_if_all_joined(&mut self, fx: &mut Effects, now: Now) {
         let again = matches!(self.state, State::PreparingRebalance(Gathering::Again));
         if again && self.all_joined() {
@@ -35,7 +35,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a rebalance: members learn of it from their heartbeats and join again.
+    /// Starts a rebalance. Members learn of it from their heartbeat responses and rejoin.
     pub(crate) fn prepare_rebalance(&mut self, fx: &mut Effects, now: Now) {
         fx.history.rebalancing(now, &self.id);
         if matches!(self.state, State::CompletingRebalance) {
@@ -58,8 +58,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles the end of the wait for first members: waits on if new ones have joined, else
-    /// completes.
+    /// Handles expiry of the initial rebalance delay: extends it if new members have joined, otherwise completes the
+    /// join phase.
     pub(crate) fn first_members_timeout(
         &mut self,
         fx: &mut Effects,
@@ -79,17 +79,20 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles the end of the time that members have to join again.
+    /// Handles expiry of the rebalance timeout in the join phase.
     pub(crate) fn join_timeout(&mut self, fx: &mut Effects, now: Now) {
         if matches!(self.state, State::PreparingRebalance(_)) {
             self.complete_join(fx, now);
         }
     }
 
-    /// Ends the join phase with the members that have joined. Other dynamic members are removed;
-    /// static ones stay until their session ends.
+    /// Completes the join phase with the members that have joined. Other dynamic members are removed; static members
+    /// stay until their session expires.
     fn complete_join(&mut self, fx: &mut Effects, now: Now) {
-        assert!(matches!(self.state, State::PreparingRebalance(_)), "a join phase ends once");
+        assert!(
+            matches!(self.state, State::PreparingRebalance(_)),
+            "the join phase can only complete in PreparingRebalance"
+        );
         fx.timers.cancel(&TimerKey::Join(self.id.clone()));
         let missing = self
             .members
@@ -104,7 +107,7 @@ impl ClassicGroup {
         } else if self.elect_leader() {
             self.begin_generation(fx, now);
         } else {
-            // Only static members are left and none has joined: wait until their sessions end.
+            // Only static members remain and none has rejoined: wait for their sessions to expire.
             self.wait_for_members(fx, now);
         }
     }
@@ -125,19 +128,19 @@ impl ClassicGroup {
     fn begin_generation(&mut self, fx: &mut Effects, now: Now) {
         self.generation = self.generation.next();
         self.protocol_name = self.select_protocol();
-        assert!(self.protocol_name.is_some(), "members were let in for a common protocol");
+        assert!(self.protocol_name.is_some(), "admitted members must have a protocol in common");
         self.pending_sync.clear();
         self.go_to(State::CompletingRebalance, now.wall);
         self.read_subscription();
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = self.joined(&id);
             self.answer_join(fx, &id, || response);
-            let member = self.members.get_mut(&id).expect("an id of a member");
+            let member = self.members.get_mut(&id).expect("the id was taken from the member map");
             member.is_new = false;
             fx.start_session(now, &self.id, &id, member.session_timeout);
             self.pending_sync.insert(id);
         }
-        assert!(self.awaiting_join == 0, "every parked join is answered");
+        assert!(self.awaiting_join == 0, "all parked joins must be completed");
         let at = now.mono.after(self.rebalance_timeout());
         fx.timers.schedule(at, Timer::PendingSync(self.id.clone(), self.generation));
     }
@@ -155,8 +158,7 @@ impl ClassicGroup {
         self.prepare_rebalance(fx, now);
     }
 
-    /// Handles the end of a session, of a member or of a client that was given an id and has not
-    /// joined.
+    /// Handles the session expiry of a member or pending member.
     pub(crate) fn session_timeout(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
         if self.pending_join.contains(id) {
             self.remove(id);
@@ -169,7 +171,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and starts a rebalance of the others.
+    /// Removes a member and rebalances the remaining members.
     pub(crate) fn remove_and_rebalance(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
         self.evict(fx, id, GroupError::UnknownMemberId);
         match self.state {
@@ -179,7 +181,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member, after refusing its parked requests.
+    /// Rejects a member's parked requests and removes the member.
     pub(super) fn evict(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
         if self.members.contains_key(id) {
             self.refuse_parked(fx, id, error);
@@ -188,9 +190,12 @@ impl ClassicGroup {
         self.remove(id);
     }
 
-    /// Refuses parked syncs and clears all assignments.
+    /// Rejects parked syncs and clears all assignments.
     pub(super) fn drop_assignments(&mut self, fx: &mut Effects, now: Now, error: GroupError) {
-        assert!(matches!(self.state, State::CompletingRebalance), "only in the sync phase");
+        assert!(
+            matches!(self.state, State::CompletingRebalance),
+            "assignments can only be reset in CompletingRebalance"
+        );
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }
@@ -217,8 +222,8 @@ impl ClassicGroup {
         self.members.len() == self.awaiting_join && self.pending_join.is_empty()
     }
 
-    /// Keeps the leader if it has joined, else elects a member that has; returns false if there is
-    /// none.
+    /// Keeps the leader if it has rejoined, otherwise elects a member that has. Returns false if no member has
+    /// rejoined.
     fn elect_leader(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|leader| self.members.get(leader));
         if leader.is_some_and(|leader| leader.awaiting_join.is_some()) {

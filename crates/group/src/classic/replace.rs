@@ -1,5 +1,5 @@
-//! Static members that join again without a member id. The member gets a new id and keeps its place
-//! (KIP-345), without a rebalance if the group's protocol does not change (KIP-814).
+//! Static members that rejoin without a member id. The member gets a new id and keeps its assignment (KIP-345). There
+//! is no rebalance unless the group's protocol changes (KIP-814).
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
 use crate::records;
 use crate::state::State;
 
-/// A replacement whose record is being written, with what is needed to undo it.
+/// A static member replacement whose record is being written, with the state needed to revert it.
 #[derive(Debug)]
 pub(crate) struct StaticReplacement {
     instance: InstanceId,
@@ -54,9 +54,9 @@ impl ClassicGroup {
         };
         fx.history.note(now, &self.id, joined);
         let old_leader = self.leader.clone();
-        let instance = request.instance.clone().expect("a static member has a static id");
+        let instance = request.instance.clone().expect("a static member must have an instance id");
         self.rename(fx, now, &instance, old, &new);
-        let member = self.members.get(&new).expect("just renamed");
+        let member = self.members.get(&new).expect("the member was just renamed");
         let replacement = StaticReplacement {
             instance,
             old: old.clone(),
@@ -79,11 +79,13 @@ impl ClassicGroup {
             // In the sync phase the leader may already be computing an assignment for the old id.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(fx, now),
             State::PreparingRebalance(_) => self.complete_if_all_joined(fx, now),
-            State::Empty | State::Dead => unreachable!("such a group has no static member"),
+            State::Empty | State::Dead => {
+                unreachable!("an empty or dead group has no static members")
+            }
         }
     }
 
-    /// Finishes a replacement once its record is committed, or has failed.
+    /// Completes a replacement once its record is committed or the write has failed.
     pub(crate) fn replaced(
         &mut self,
         fx: &mut Effects,
@@ -103,10 +105,10 @@ impl ClassicGroup {
         }
         let mut response = self.joined(new);
         if replacement.skip_assignment {
-            // A leader is told all members, and that they have assignments already.
+            // The leader receives the member list and is instructed to skip the assignment.
             response.skip_assignment = self.leader.as_ref() == Some(new);
         } else {
-            // An older client that is named as the leader would compute an assignment.
+            // An older client would compute an assignment if the response named it as the leader.
             response.leader = replacement.old_leader.clone().unwrap_or_default();
             response.members = Vec::new();
         }
@@ -131,7 +133,7 @@ impl ClassicGroup {
         self.answer_join(fx, &replacement.new, || response);
         self.rename(fx, now, &replacement.instance, &replacement.new, &replacement.old);
         self.count_protocols(&replacement.old_protocols, true);
-        let member = self.members.get_mut(&replacement.old).expect("just renamed");
+        let member = self.members.get_mut(&replacement.old).expect("the member was just renamed");
         member.rebalance_timeout = replacement.old_rebalance_timeout;
         member.session_timeout = replacement.old_session_timeout;
         let before = std::mem::replace(&mut member.protocols, replacement.old_protocols);
@@ -147,8 +149,11 @@ impl ClassicGroup {
         from: &MemberId,
         to: &MemberId,
     ) {
-        let mut member = self.members.remove(from).expect("a static id has a member");
-        assert!(member.instance.as_ref() == Some(instance), "the holder of the static id");
+        let mut member = self.members.remove(from).expect("every instance id must map to a member");
+        assert!(
+            member.instance.as_ref() == Some(instance),
+            "the renamed member must have this instance id"
+        );
         member.id = to.clone();
         member.is_new = false;
         fx.end_session(&self.id, from);

@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::timers::TimerKey;
 
 impl ClassicGroup {
-    /// Handles a sync. It is answered when the leader's assignment is stored.
+    /// Handles a SyncGroup request. The response is sent once the leader's assignment is stored.
     pub(crate) fn sync(&mut self, fx: &mut Effects, request: SyncGroup, token: Token) {
         if let Err(error) = self.check_sync(&request) {
             fx.refuse_sync(token, error);
@@ -47,7 +47,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Refuses a member that is unknown or in another generation.
+    /// Rejects a member that is unknown or has the wrong generation.
     pub(crate) fn check_generation(
         &self,
         member: &MemberId,
@@ -66,9 +66,9 @@ impl ClassicGroup {
     }
 
     fn park_sync(&mut self, fx: &mut Effects, id: &MemberId, token: Token) {
-        let member = self.members.get_mut(id).expect("checked by the caller");
+        let member = self.members.get_mut(id).expect("the caller validated the member");
         if let Some(earlier) = member.awaiting_sync.replace(token) {
-            // The client has retried; its earlier request must be answered too.
+            // The client retried; its earlier request needs a response too.
             fx.refuse_sync(earlier, GroupError::RebalanceInProgress);
         }
         self.synced(fx, id);
@@ -95,7 +95,7 @@ impl ClassicGroup {
         fx.append(vec![record], Vec::new(), vec![done]);
     }
 
-    /// Handles the end of writing the assignment, successful or not.
+    /// Handles the result of writing the assignment to the log.
     pub(crate) fn assigned(
         &mut self,
         fx: &mut Effects,
@@ -104,7 +104,7 @@ impl ClassicGroup {
         mut assignments: BTreeMap<MemberId, Bytes>,
         result: Result<(), GroupError>,
     ) {
-        // The group may have begun another rebalance meanwhile.
+        // The group may have started another rebalance in the meantime.
         if !matches!(self.state, State::CompletingRebalance) || generation != self.generation {
             return;
         }
@@ -122,8 +122,8 @@ impl ClassicGroup {
         fx.counters.completed_rebalances += 1;
     }
 
-    /// Answers parked syncs with the assignments, or with an error. Sessions restart, because a
-    /// session that ended while the member's sync was parked was ignored.
+    /// Responds to parked syncs with the assignments or with an error. Restarts the sessions, because session timeouts
+    /// are ignored while a member's sync is parked.
     pub(super) fn hand_out(&mut self, fx: &mut Effects, now: Now, error: Option<GroupError>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = match error {
@@ -149,7 +149,7 @@ impl ClassicGroup {
     /// Handles a heartbeat.
     ///
     /// # Errors
-    /// If the member is not in this generation, or must join again.
+    /// Fails if the member is not in the current generation, or must rejoin.
     pub(crate) fn heartbeat(
         &mut self,
         fx: &mut Effects,
@@ -166,7 +166,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Restarts the session of a member.
+    /// Restarts a member's session timer.
     pub(crate) fn touch(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         if let Some(member) = self.members.get(id) {
             fx.start_session(now, &self.id, id, member.session_timeout);
@@ -174,7 +174,7 @@ impl ClassicGroup {
     }
 }
 
-/// Whether both values are given and differ.
+/// Whether both values are present and differ.
 fn differ<T: PartialEq>(one: Option<&T>, other: Option<&T>) -> bool {
     one.is_some() && other.is_some() && one != other
 }

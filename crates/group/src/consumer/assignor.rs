@@ -1,8 +1,8 @@
-//! The server-side assignors `uniform` and `range`, which give partitions to members.
+//! The server-side assignors `uniform` and `range`, which assign partitions to members.
 //!
-//! Members and topics come in sorted maps, so the same group always gives the same result. Kafka
-//! iterates over hash tables in some places, where its order is arbitrary. Neither assignor uses
-//! racks (nor does Kafka 4.3); a member's new rack only causes a new target.
+//! Members and topics are kept in sorted maps, so the result is deterministic; Kafka iterates over hash tables in some
+//! places, in arbitrary order. Neither assignor is rack-aware (as in Kafka 4.3); a rack change only triggers a new
+//! target assignment.
 
 mod mixed;
 mod range;
@@ -15,17 +15,17 @@ use ottla_types::TopicId;
 use super::member::Partitions;
 use crate::names::{InstanceId, MemberId};
 
-/// An assignor.
+/// A server-side assignor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Assignor {
-    /// Gives all members about the same number of partitions, and moves as few as possible.
+    /// Assigns about the same number of partitions to every member, and moves as few as possible.
     Uniform,
-    /// Gives each member a range of each topic, so that equal partitions of two topics go together.
+    /// Assigns each member a contiguous range of each topic, so that co-partitioned topics stay together.
     Range,
 }
 
 impl Assignor {
-    /// The assignor of this name.
+    /// Looks up an assignor by name.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Self::Uniform),
@@ -34,7 +34,7 @@ impl Assignor {
         }
     }
 
-    /// Its name.
+    /// The assignor's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -54,17 +54,17 @@ impl Assignor {
     }
 }
 
-/// A member, as input of an assignor.
+/// A member, as input to an assignor.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberSpec {
     pub(crate) instance: Option<InstanceId>,
     /// Subscribed topics that exist.
     pub(crate) topics: BTreeSet<TopicId>,
-    /// Its previous target.
+    /// The member's previous target assignment.
     pub(crate) before: Partitions,
 }
 
-/// A group, as input of an assignor.
+/// A group, as input to an assignor.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) members: BTreeMap<MemberId, MemberSpec>,

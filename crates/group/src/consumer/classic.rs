@@ -1,5 +1,5 @@
-//! Members of the classic protocol in a consumer group, and the change of a whole classic group
-//! into a consumer group (KIP-848, online migration).
+//! Classic protocol members in a consumer group, and the upgrade of a classic group to a consumer group (KIP-848,
+//! online migration).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,21 +22,21 @@ use crate::subscription::CONSUMER;
 use crate::timers::{Timer, TimerKey};
 use crate::topics::{KnownTopics, Topics};
 
-/// A join that was accepted.
+/// A validated JoinGroup request from a classic member.
 #[derive(Debug)]
 pub(crate) struct ClassicJoin {
     pub(crate) member: MemberId,
     pub(crate) wishes: Subscription,
     pub(crate) owned: Vec<(TopicId, Vec<PartitionIndex>)>,
-    /// Whether it takes over the static id of an earlier member.
+    /// Whether the member replaces an earlier member with the same instance id.
     pub(crate) replaces: bool,
     /// Whether no member uses the consumer protocol after this join.
     pub(crate) downgrades: bool,
 }
 
 impl ConsumerGroup {
-    /// Whether all members except `gone` use the classic protocol, and the group may become a
-    /// classic one.
+    /// Whether the group can be downgraded to a classic group once the members in `leaving` are removed. All other
+    /// members must use the classic protocol.
     pub(crate) fn may_be_classic(&self, config: &GroupConfig, gone: &BTreeSet<MemberId>) -> bool {
         let mut rest = self.members.iter().filter(|(id, _)| !gone.contains(*id));
         let left = self.members.len() - gone.iter().filter(|id| self.member(id).is_some()).count();
@@ -49,7 +49,7 @@ impl ConsumerGroup {
     /// Checks whether a classic member may join.
     ///
     /// # Errors
-    /// Why it is refused; checked in Kafka's order.
+    /// Returns the reason for the rejection. The checks run in the same order as in Kafka.
     pub(crate) fn check_classic_join(
         &self,
         config: &GroupConfig,
@@ -64,8 +64,7 @@ impl ConsumerGroup {
         }
         let (_, metadata) =
             request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
-        // This is Kafka 4.3's error for malformed metadata; later versions answer with an
-        // inconsistent protocol.
+        // Kafka 4.3 returns this error for malformed metadata; later versions return `INCONSISTENT_GROUP_PROTOCOL`.
         let said = embedded::subscription(metadata).ok_or(GroupError::UnknownServerError)?;
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
         let speaks_consumer = |member: &Member| member.subscription.classic.is_none();
@@ -89,10 +88,10 @@ impl ConsumerGroup {
             && rest.all(|(_, member)| member.subscription.classic.is_some())
     }
 
-    /// Checks a join without a member id before the client is given one.
+    /// Validates a join before the client is issued a member id.
     ///
     /// # Errors
-    /// If the group is full, or the classic members have no assignor in common with this one.
+    /// Fails if the group is full, or if the client has no assignor in common with the classic members.
     pub(crate) fn check_classic_newcomer(
         &self,
         config: &GroupConfig,
@@ -134,10 +133,10 @@ impl ConsumerGroup {
         Ok((member, part))
     }
 
-    /// Handles the heartbeat of a classic member.
+    /// Handles a heartbeat from a classic member.
     ///
     /// # Errors
-    /// If it is not a classic member of the group, or must join again.
+    /// Fails if the sender is not a classic member of the group, or must rejoin.
     pub(crate) fn classic_heartbeat(
         &self,
         fx: &mut Effects,
@@ -149,9 +148,8 @@ impl ConsumerGroup {
             self.classic_member(id, request.instance.as_ref(), request.generation)?;
         fx.start_session(now, &self.id, id, millis(part.session_timeout_ms));
         let current = &member.current;
-        // Kafka only compares with the target's epoch. But if all members are classic, none of them
-        // would cause a new target, and the partitions of a member that left would stay without an
-        // owner.
+        // Kafka compares only with the assignment epoch. But if all members are classic, none of them would trigger a
+        // new target assignment, and a departed member's partitions would stay unassigned.
         let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
             || current.epoch < self.epoch && all_are_classic()
@@ -167,7 +165,7 @@ impl ConsumerGroup {
     /// Returns the assignment of a classic member.
     ///
     /// # Errors
-    /// If it is not a classic member of the group, or must join again.
+    /// Fails if the sender is not a classic member of the group, or must rejoin.
     pub(crate) fn classic_sync(
         &self,
         fx: &mut Effects,
@@ -208,7 +206,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Starts the timeout within which a member must join again.
+    /// Starts the timer within which the member must rejoin, unless it is already running.
     fn expect_join(&self, fx: &mut Effects, now: Now, id: &MemberId, member: &Member) {
         if !fx.timers.is_set(&TimerKey::MemberJoin(self.id.clone(), id.clone())) {
             let at = now.mono.after(millis(member.subscription.rebalance_timeout_ms));
@@ -216,7 +214,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The target assignment of a member, in the classic protocol's form.
+    /// A member's target assignment, in the classic protocol's format.
     pub(crate) fn classic_target(
         &self,
         id: &MemberId,
@@ -229,7 +227,7 @@ impl ConsumerGroup {
 }
 
 impl Edit<'_> {
-    /// Carries out a join that was accepted; returns the member's epoch.
+    /// Applies a validated join and returns the member epoch.
     pub(crate) fn join_classic(
         &mut self,
         fx: &mut Effects,
@@ -250,7 +248,7 @@ impl Edit<'_> {
         next.epoch
     }
 
-    /// Takes over the members of a classic group, with their assignments.
+    /// Imports the members of a classic group, with their assignments.
     pub(crate) fn take_over(
         &mut self,
         fx: &mut Effects,
@@ -276,9 +274,9 @@ impl Edit<'_> {
         }
     }
 
-    /// Completes a rebalance that the classic group had begun, by computing a new target. The join
-    /// that converts the group usually does so already, but not if a static member joins with the
-    /// same subscription. Kafka then leaves the partitions of removed members without an owner.
+    /// Completes a rebalance that the classic group had started, by triggering a new target assignment. The join that
+    /// upgrades the group usually does this already, except when a static member rejoins with the same subscription. In
+    /// that case Kafka leaves the partitions of removed members unassigned.
     pub(crate) fn go_on(
         &mut self,
         fx: &mut Effects,
@@ -292,17 +290,17 @@ impl Edit<'_> {
     }
 }
 
-/// The members of a classic group, as a consumer group takes them over.
+/// The members of a classic group, converted for import into a consumer group.
 #[derive(Debug)]
 pub(crate) struct Converted {
     epoch: Epoch,
-    /// Whether a member has joined or left since the assignments were made.
+    /// Whether a member has joined or left since the assignments were computed.
     rebalancing: bool,
     members: Vec<Convert>,
 }
 
 impl Converted {
-    /// The consumer group that this will become, used to check the join that causes it.
+    /// Builds a preview of the resulting consumer group, to validate the join that triggers the upgrade.
     pub(crate) fn rehearsed(&self, id: &GroupId) -> ConsumerGroup {
         let mut group = ConsumerGroup::new(id.clone());
         for member in &self.members {
@@ -336,10 +334,10 @@ impl Convert {
     }
 }
 
-/// Reads the members of a classic group.
+/// Converts the members of a classic group for an upgrade.
 ///
 /// # Errors
-/// Why the group cannot become a consumer group.
+/// Fails if the group cannot be upgraded to a consumer group.
 pub(crate) fn convert(
     classic: &ClassicGroup,
     config: &GroupConfig,
@@ -374,7 +372,7 @@ pub(crate) fn convert(
         }
         let metadata = match &classic.protocol_name {
             Some(name) => member.metadata(Some(name)),
-            // The group is still in its first rebalance: no protocol was chosen yet.
+            // The group is still in its first rebalance, so no protocol has been selected yet.
             None => member.protocols.first().map(|(_, m)| m.clone()).unwrap_or_default(),
         };
         let said = embedded::subscription(&metadata).ok_or_else(malformed)?;

@@ -1,7 +1,7 @@
-//! Reconciliation: the next step of a member from its current assignment to its target.
+//! Reconciliation: moves a member one step from its current assignment towards its target assignment.
 //!
-//! A member gets a partition only when no other member owns it. A partition is free only when its
-//! owner has confirmed that it gave it up.
+//! A member is assigned a partition only when no other member owns it. A partition becomes free only when its owner has
+//! acknowledged the revocation.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,7 +11,7 @@ use super::member::{Current, Held, Partitions, Progress};
 use super::partitions::{PartitionMap, PartitionSet, Walk};
 use crate::names::Epoch;
 
-/// Input of a step.
+/// The input to one reconciliation step.
 pub(super) struct Step<'a> {
     pub(super) current: &'a Current,
     pub(super) target_epoch: Epoch,
@@ -27,7 +27,7 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// The next state.
+    /// Computes the member's next assignment state.
     pub(super) fn next(&self) -> Current {
         let current = self.current;
         match current.progress {
@@ -38,14 +38,12 @@ impl Step<'_> {
                 if self.subscription_changed { self.drop_unsubscribed() } else { current.clone() }
             }
             Progress::Unrevoked | Progress::Unreleased => self.advance(current.epoch),
-            // `check_beat` fences a member that reports partitions in this state, so this one has
-            // none.
+            // `check_beat` fences a member that reports partitions in this state, so this member owns none.
             Progress::Unknown => self.advance(self.target_epoch),
         }
     }
 
-    /// Whether the member owns any of these partitions; assumed if it does not report its
-    /// partitions.
+    /// Whether the member owns any of these partitions. Returns true if it did not report its owned partitions.
     fn owns_any(&self, held: &Held) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, partitions)| {
@@ -97,7 +95,7 @@ impl Step<'_> {
             let mut taken = Walk::over(self.taken.get(topic));
             let mut free = Vec::new();
             for index in target.iter().filter(|index| !held.comes_to(*index)) {
-                // A partition that this member itself is giving up can be assigned to it again.
+                // A partition that this member is revoking can be reassigned to it.
                 if taken.comes_to(index) && !going.comes_to(index) {
                     unreleased = true;
                 } else {

@@ -1,4 +1,4 @@
-//! Descriptions of a consumer group, and checks of its members' commits and fetches of offsets.
+//! Describes a consumer group, and validates its members' offset commits and fetches.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ impl ConsumerGroup {
     }
 
     fn member_of(&self, id: &MemberId, member: &Member, topics: &dyn Topics) -> ConsumerMember {
-        // The member still owns the partitions that it is giving up.
+        // The member still owns partitions that are pending revocation.
         let mut has = Partitions::new();
         for (topic, held) in member.current.assigned.iter().chain(&member.current.revoking) {
             has.entry(*topic).or_default().extend(held.keys());
@@ -55,7 +55,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member may commit these offsets. One refused partition refuses all.
+    /// Validates an offset commit. If one partition is rejected, the entire commit is.
     pub(crate) fn check_commit(
         &self,
         commit: &OffsetCommit,
@@ -92,7 +92,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member may read offsets; requests without a member id always may.
+    /// Validates an offset fetch. Requests without a member id and epoch are always allowed.
     pub(crate) fn check_fetch(
         &self,
         member: Option<&MemberId>,

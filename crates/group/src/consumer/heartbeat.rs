@@ -1,6 +1,6 @@
 //! ConsumerGroupHeartbeat: a member joins, stays, or leaves.
 //!
-//! [`check_beat`] makes all checks first, so carrying out the heartbeat cannot fail.
+//! [`check_beat`] performs all validation up front, so applying the heartbeat cannot fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,16 +22,15 @@ use crate::names::{Epoch, InstanceId, MemberId, Now};
 use crate::timers::{Timer, TimerKey};
 use crate::topics::KnownTopics;
 
-/// How long a comparison with the topics' metadata is valid without news of changes: Kafka's
-/// `i32::MAX`.
+/// How long a topic metadata refresh stays valid if no change is reported: `i32::MAX` milliseconds, as in Kafka.
 const FRESH_FOR: Duration = Duration::from_millis(2_147_483_647);
 
-/// Why a request was refused, with the error text for the client.
+/// The error code and error message of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The error.
     pub error: GroupError,
-    /// The error text; `None` where Kafka sends none.
+    /// The error message; `None` where Kafka sends none.
     pub message: Option<String>,
 }
 
@@ -47,7 +46,7 @@ impl From<GroupError> for Refused {
     }
 }
 
-/// Checks a heartbeat against the group; a group that does not exist is passed as an empty one.
+/// Validates a heartbeat against the group. A nonexistent group is passed as an empty group.
 pub(crate) fn check_beat(
     group: &ConsumerGroup,
     config: &GroupConfig,
@@ -79,7 +78,7 @@ pub(crate) fn check_beat(
     }
 }
 
-/// Refuses a new member if the group is full.
+/// Rejects a new member if the group is full.
 pub(super) fn check_room(
     group: &ConsumerGroup,
     config: &GroupConfig,
@@ -165,8 +164,8 @@ fn no_member(group: &ConsumerGroup, id: &MemberId) -> Refused {
     Refused::new(GroupError::UnknownMemberId, text)
 }
 
-/// Checks the member's epoch. It may be one behind if the last response may have been lost: the
-/// member must then own only partitions that it had before.
+/// Validates the member epoch. The previous epoch is accepted, since the last response may have been lost, but only if
+/// the member owns a subset of its assigned partitions.
 fn check_epoch(
     current: &Current,
     epoch: Epoch,
@@ -199,21 +198,21 @@ fn is_subset(owned: &[(TopicId, Vec<PartitionIndex>)], held: &Held) -> bool {
     })
 }
 
-/// Whether a heartbeat may change the target.
+/// Whether a heartbeat may change the target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Aim {
-    /// Compute a new target if needed.
+    /// Compute a new target assignment if needed.
     Renew,
-    /// Keep the target: the group is about to become a classic one.
+    /// Keep the target assignment, because the group is about to be downgraded.
     Keep,
 }
 
-/// A group being changed, with the records of the changes and how to undo them.
+/// Mutates a group and collects the resulting records and undo operations.
 pub(crate) struct Edit<'a> {
     pub(crate) group: &'a mut ConsumerGroup,
     pub(crate) records: Vec<Record>,
     pub(crate) ops: Vec<Op>,
-    /// What the member sees whose request is carried out.
+    /// The topics visible to the requesting member.
     pub(crate) view: TopicView,
 }
 
@@ -222,7 +221,7 @@ impl<'a> Edit<'a> {
         Self { group, records: Vec::new(), ops: Vec::new(), view: TopicView::default() }
     }
 
-    /// Makes a change and writes its record.
+    /// Applies a change and queues its record.
     pub(super) fn apply(&mut self, change: Change) {
         self.records.push(records::write(&self.group.id, &change));
         if let Some(undo) = self.group.apply(change) {
@@ -230,7 +229,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Carries out a heartbeat that [`check_beat`] has accepted.
+    /// Applies a heartbeat that [`check_beat`] has accepted.
     pub(crate) fn beat(
         &mut self,
         fx: &mut Effects,
@@ -245,7 +244,7 @@ impl<'a> Edit<'a> {
             assignment: None,
         };
         match beat.beat {
-            // The shard removes the member, because the group may then become a classic one.
+            // The shard removes the member, because that may downgrade the group to a classic group.
             Beat::Leave => left(Epoch::LEFT),
             Beat::LeaveForNow => {
                 if let Some(member) = self.group.member(&beat.member) {
@@ -286,8 +285,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Stores a member's new subscription and moves the member one step towards its target. Returns
-    /// the previous member and its new current assignment.
+    /// Stores a member's new subscription and moves the member one step towards its target assignment. Returns the
+    /// member's previous state and its new current assignment.
     pub(super) fn settle(
         &mut self,
         fx: &mut Effects,
@@ -333,7 +332,7 @@ impl<'a> Edit<'a> {
         (before, next)
     }
 
-    /// Replaces a static member by a new id, which keeps its assignment.
+    /// Replaces a static member's id; the member keeps its assignment.
     pub(super) fn replace_static(
         &mut self,
         fx: &mut Effects,
@@ -357,7 +356,7 @@ impl<'a> Edit<'a> {
         self.apply(Change::Subscription(id.clone(), None));
     }
 
-    /// Removes members; their targets are free for the others.
+    /// Removes members, releasing their target partitions to the remaining members.
     pub(crate) fn fence(
         &mut self,
         fx: &mut Effects,
@@ -382,7 +381,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Compares the topics' metadata with the hash stored with the group's epoch.
+    /// Bumps the group epoch if `bump` is set or the topic metadata hash differs from the stored hash.
     pub(super) fn look_at_topics(
         &mut self,
         fx: &mut Effects,
@@ -438,7 +437,7 @@ impl<'a> Edit<'a> {
         let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
         let is_classic = member.subscription.classic.is_some();
         if is_classic {
-            // Classic members have timeouts for joins and syncs instead.
+            // Classic members have join and sync timeouts instead.
         } else if next.progress == Progress::Unrevoked {
             let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
             fx.timers.schedule(now.mono.after(timeout), timer);
@@ -451,7 +450,7 @@ impl<'a> Edit<'a> {
 }
 
 impl ConsumerGroup {
-    /// Notes that the topics' metadata was compared in the group's current epoch.
+    /// Records that the topic metadata was refreshed in the current group epoch.
     pub(super) fn note_look(&mut self, now: Now) {
         self.fresh = Some((now.mono.after(FRESH_FOR), self.epoch));
     }
@@ -469,7 +468,7 @@ pub(crate) fn forget_timers(fx: &mut Effects, group: &ConsumerGroup, member: &Me
     fx.timers.cancel(&TimerKey::MemberSync(group.id.clone(), member.clone()));
 }
 
-/// The member's subscription after a heartbeat, which may leave out what has not changed.
+/// Merges a heartbeat, which may omit unchanged fields, into the member's subscription.
 fn updated(before: &Subscription, beat: &ConsumerGroupHeartbeat) -> Subscription {
     let mut wishes = before.clone();
     let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);

@@ -12,19 +12,19 @@ use crate::names::{Epoch, InstanceId, Topic};
 /// Partitions by topic. No topic has an empty set.
 pub(crate) type Partitions = BTreeMap<TopicId, PartitionSet>;
 
-/// Partitions with the epoch in which the member got each.
+/// Partitions by topic, each with the epoch in which it was assigned to the member.
 pub(crate) type Held = BTreeMap<TopicId, PartitionMap<Epoch>>;
 
-/// Progress of a member towards its target.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// It owns its target.
+    /// The member owns its entire target assignment.
     Stable,
-    /// It must give up partitions first.
+    /// The member must revoke partitions first.
     Unrevoked,
-    /// It waits for partitions that other members own.
+    /// The member is waiting for other members to release partitions.
     Unreleased,
-    /// A state that only a newer Kafka knows.
+    /// A state written by a newer Kafka version.
     Unknown,
 }
 
@@ -48,14 +48,14 @@ impl Progress {
     }
 }
 
-/// Additional data of a member that uses the classic protocol.
+/// Additional metadata of a member that uses the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClassicPart {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<(String, Bytes)>,
 }
 
-/// What a member sends about itself.
+/// A member's subscription and the other metadata that it sends.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Subscription {
     pub(crate) instance: Option<InstanceId>,
@@ -63,7 +63,8 @@ pub(crate) struct Subscription {
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) topics: BTreeSet<Topic>,
-    /// An empty one means none, but is shown as empty when the group is described.
+    /// The subscription regex. An empty string means none, but is reported as empty, not null, when the group is
+    /// described.
     pub(crate) regex: Option<Arc<str>>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<String>,
@@ -87,7 +88,7 @@ impl Default for Subscription {
 }
 
 impl Subscription {
-    /// The regular expression, if there is one that is not empty.
+    /// The subscription regex, unless it is absent or empty.
     pub(crate) fn regex(&self) -> Option<&Arc<str>> {
         self.regex.as_ref().filter(|regex| !regex.is_empty())
     }
@@ -116,23 +117,23 @@ impl Default for Current {
 }
 
 impl Current {
-    /// The state of a member whose record was deleted, until its subscription is deleted too.
+    /// The state of a member whose current assignment record is deleted but whose subscription record is not yet.
     pub(crate) fn left() -> Self {
         Self { epoch: Epoch::LEFT, previous: Epoch::LEFT, ..Self::default() }
     }
 
-    /// Whether the member owns its full target of this epoch.
+    /// Whether the member owns its entire target assignment for this epoch.
     pub(crate) fn is_reconciled_to(&self, epoch: Epoch) -> bool {
         self.progress == Progress::Stable && self.epoch == epoch
     }
 
-    /// Epoch in which the member got a partition, also if it is giving that partition up.
+    /// The epoch in which a partition was assigned to the member, even if it is pending revocation.
     pub(crate) fn held_since(&self, topic: TopicId, partition: PartitionIndex) -> Option<Epoch> {
         let in_part = |part: &Held| part.get(&topic).and_then(|held| held.get(partition));
         in_part(&self.assigned).or_else(|| in_part(&self.revoking))
     }
 
-    /// The state of a static member that has left for a time.
+    /// The state of a static member that has left temporarily.
     pub(crate) fn away(&self) -> Self {
         let mut away = Self { epoch: Epoch::AWAY, revoking: Held::new(), ..self.clone() };
         away.assigned.values_mut().for_each(|held| held.fill(Epoch(0)));
@@ -140,7 +141,7 @@ impl Current {
     }
 }
 
-/// A member.
+/// A consumer group member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Member {
     pub(crate) subscription: Arc<Subscription>,

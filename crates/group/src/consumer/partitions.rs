@@ -1,8 +1,7 @@
 //! Sorted sets and maps of the partitions of one topic.
 //!
-//! They are sorted vectors, because groups iterate over all their partitions often and almost
-//! always insert at the end. An insertion elsewhere moves all later entries, so many are inserted
-//! together.
+//! They are sorted vectors, because groups often iterate over all their partitions and almost always insert at the end.
+//! Inserting elsewhere shifts all later entries, so such insertions are done in bulk.
 
 use ottla_types::PartitionIndex;
 
@@ -17,7 +16,6 @@ impl<V> Default for PartitionMap<V> {
 }
 
 impl<V: Copy> PartitionMap<V> {
-    /// Whether it is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -31,13 +29,12 @@ impl<V: Copy> PartitionMap<V> {
         }
     }
 
-    /// The value of a partition.
+    /// Returns the value for a partition.
     pub(crate) fn get(&self, index: PartitionIndex) -> Option<V> {
         let place = self.place(index).ok()?;
         self.0.get(place).map(|(_, value)| *value)
     }
 
-    /// Whether it contains a partition.
     pub(crate) fn contains(&self, index: PartitionIndex) -> bool {
         self.place(index).is_ok()
     }
@@ -54,8 +51,7 @@ impl<V: Copy> PartitionMap<V> {
         }
     }
 
-    /// Inserts the entries of another map; `both` combines the values of a partition that is in
-    /// both.
+    /// Inserts the entries of `other`. For a partition that is in both maps, `combine` merges the two values.
     pub(crate) fn merge(
         &mut self,
         other: impl IntoIterator<Item = (PartitionIndex, V)>,
@@ -67,7 +63,7 @@ impl<V: Copy> PartitionMap<V> {
         if self.0.get(sorted.saturating_sub(1)..).is_some_and(|new| new.windows(2).all(whole)) {
             return;
         }
-        // The sort is stable: of equal partitions the earlier entry comes first.
+        // The sort is stable, so for duplicate partitions the earlier entry comes first.
         self.0.sort_by_key(|(index, _)| *index);
         self.0.dedup_by(|later, earlier| {
             let same = later.0 == earlier.0;
@@ -78,22 +74,22 @@ impl<V: Copy> PartitionMap<V> {
         });
     }
 
-    /// Keeps the entries for which `is` returns true.
+    /// Retains the entries for which `predicate` returns true.
     pub(crate) fn retain(&mut self, mut is: impl FnMut(PartitionIndex, V) -> bool) {
         self.0.retain(|(index, value)| is(*index, *value));
     }
 
-    /// Sets all values.
+    /// Sets every value to `value`.
     pub(crate) fn fill(&mut self, value: V) {
         self.0.iter_mut().for_each(|(_, known)| *known = value);
     }
 
-    /// Entries in order.
+    /// Iterates over the entries in partition order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (PartitionIndex, V)> {
         self.0.iter().copied()
     }
 
-    /// Partitions in order.
+    /// Iterates over the partitions in ascending order.
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = PartitionIndex> {
         self.0.iter().map(|(index, _)| *index)
     }
@@ -121,12 +117,12 @@ impl<'a, V: Copy> IntoIterator for &'a PartitionMap<V> {
 pub(crate) struct Walk<'a, V>(&'a [(PartitionIndex, V)]);
 
 impl<'a, V> Walk<'a, V> {
-    /// Walks over a map; `None` counts as empty.
+    /// Creates a cursor over `map`; `None` is treated as empty.
     pub(crate) fn over(map: Option<&'a PartitionMap<V>>) -> Self {
         Self(map.map_or(&[], |map| &map.0))
     }
 
-    /// Whether the partition is in the map. Calls must come in ascending order.
+    /// Advances to `index` and returns whether the map contains it. Indexes must be passed in ascending order.
     pub(crate) fn comes_to(&mut self, index: PartitionIndex) -> bool {
         while let Some(((first, _), rest)) = self.0.split_first() {
             if index <= *first {
@@ -143,7 +139,6 @@ impl<'a, V> Walk<'a, V> {
 pub(crate) struct PartitionSet(PartitionMap<()>);
 
 impl PartitionSet {
-    /// Whether it is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -163,7 +158,7 @@ impl PartitionSet {
         self.0.merge(other.into_iter().map(|index| (index, ())), |(), ()| ());
     }
 
-    /// Partitions in order.
+    /// Iterates over the partitions in ascending order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = PartitionIndex> {
         self.0.keys()
     }

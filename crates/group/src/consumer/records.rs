@@ -1,4 +1,4 @@
-//! Records of consumer groups: ids 3 to 8 and 16, as Kafka 4.3 writes them.
+//! Consumer group records: ids 3 to 8 and 16, in the format of Kafka 4.3.
 
 use std::sync::Arc;
 
@@ -35,12 +35,12 @@ const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
-/// Whether a record id belongs to consumer groups.
+/// Whether the id is that of a consumer group record.
 pub(crate) fn is_known(id: i16) -> bool {
     matches!(id, METADATA..=CURRENT | REGEX)
 }
 
-/// The record of a change.
+/// Encodes a change as a record.
 pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
     let group_id = text(group);
     let (key, value) = match change {
@@ -144,10 +144,10 @@ fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue
     }
 }
 
-/// Reads a record whose id [`is_known`]; the reader is positioned after the id.
+/// Decodes a record whose id satisfies [`is_known`]. The reader must be positioned after the id.
 ///
 /// # Errors
-/// If it is damaged or of an unknown version.
+/// Fails if the record is corrupt or has an unknown version.
 pub(crate) fn read(
     id: i16,
     reader: &mut Reader,
@@ -257,7 +257,7 @@ fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
 }
 
 fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Current {
-    // Records written before Kafka 4.2 do not say in which epoch a partition was assigned.
+    // Records written before Kafka 4.2 do not contain per-partition assignment epochs.
     let default = Epoch(value.member_epoch.max(0));
     let held = |topics: Vec<TopicPartitions>| {
         let mut held = Held::new();

@@ -1,19 +1,17 @@
-//! Subscriptions by regular expression. Kafka uses RE2's syntax. Crate `regex` is of the same
-//! family (no backtracking, so no pattern takes exponential time); this file translates the
-//! differences: `\Q...\E` and the error texts.
+//! Regex subscriptions. Kafka uses RE2 syntax. The `regex` crate belongs to the same family (no backtracking, so no
+//! pattern takes exponential time); this file bridges the differences: `\Q...\E` and the error messages.
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, ErrorKind};
 
-/// Most memory of a compiled expression. Not in Kafka; needed because any client can send a
-/// pattern.
+/// The size limit of a compiled expression. Kafka has none, but any client can send a pattern.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const NESTING_MAX: u32 = 250;
 
-/// Compiles an expression that must match the whole topic name.
+/// Compiles an expression that must match the entire topic name.
 ///
 /// # Errors
-/// What is wrong with it, in RE2's words.
+/// Returns RE2's error message if the expression is invalid.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
     let pattern = unquoted(pattern);
     if let Err(error) =
@@ -32,15 +30,15 @@ pub fn compile(pattern: &str) -> Result<Regex, String> {
         })
 }
 
-/// Checks that groups can subscribe with an expression (RE2's syntax).
+/// Checks that an expression (in RE2 syntax) is valid as a subscription.
 ///
 /// # Errors
-/// What is wrong with it, in RE2's words.
+/// Returns RE2's error message if the expression is invalid.
 pub fn check(pattern: &str) -> Result<(), String> {
     compile(pattern).map(|_| ())
 }
 
-/// Replaces quoted parts (`\Q...\E`) by escaped ones.
+/// Replaces quoted literals (`\Q...\E`) with their escaped equivalents.
 fn unquoted(pattern: &str) -> String {
     let mut plain = String::with_capacity(pattern.len());
     let mut rest = pattern;

@@ -1,5 +1,5 @@
-//! Finds the topics that match regular expressions: soon after a member sends a new expression,
-//! after topics were created, and periodically.
+//! Resolves regular expressions to topics: soon after a member sends a new expression, after topics are created, and
+//! periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::names::{Now, Topic};
 use crate::timers::Timer;
 use crate::topics::KnownTopics;
 
-/// Shortest time between two searches of all topics for one group, in milliseconds.
+/// The minimum time between two regex resolutions for one group, in milliseconds.
 const REFRESH_MILLIS_MIN: i64 = 10_000;
 
 impl Edit<'_> {
-    /// Schedules the search if needed. Its result is a change of its own, so the response to the
-    /// heartbeat does not wait for it.
+    /// Schedules regex resolution if needed. The result is a separate change, so the heartbeat response does not wait
+    /// for it.
     pub(super) fn schedule_resolve(
         &mut self,
         fx: &mut Effects,
@@ -45,20 +45,20 @@ impl Edit<'_> {
             || since.is_none_or(|since| interval < since);
         if needed {
             group.resolving = group.regexes.keys().cloned().collect();
-            // As in Kafka, its rights count for the expressions of all members.
+            // As in Kafka, this member's permissions apply to the expressions of all members.
             group.view = self.view.clone();
             fx.timers.schedule(now.mono, Timer::Resolve(group.id.clone()));
         }
     }
 
-    /// Finds the topics of the expressions that were scheduled.
+    /// Resolves the scheduled expressions to topics.
     pub(crate) fn resolve(&mut self, fx: &mut Effects, topics: &mut KnownTopics, now: Now) {
         let asked = std::mem::take(&mut self.group.resolving);
         let view = std::mem::take(&mut self.group.view);
         let found = matching(&asked, topics, &view);
         let mut bump = false;
         for (regex, names) in found {
-            // The last member with this expression may have left meanwhile.
+            // The last member with this expression may have left in the meantime.
             if !self.group.regexes.contains_key(&regex) {
                 continue;
             }
@@ -96,7 +96,7 @@ fn matching(
 }
 
 impl ConsumerGroup {
-    /// Clears the scheduled searches after a change was undone, so that they are scheduled again.
+    /// Clears the scheduled resolutions after a change is undone, so that they are rescheduled.
     pub(crate) fn forget_resolving(&mut self) {
         self.resolving.clear();
     }

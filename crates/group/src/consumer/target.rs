@@ -1,4 +1,4 @@
-//! The target assignment: computed again when the group's epoch is ahead of it.
+//! The target assignment, which is recomputed when the group epoch is ahead of the assignment epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::names::{MemberId, Now};
 use crate::topics::KnownTopics;
 
 impl ConsumerGroup {
-    /// Subscribed topics that exist.
+    /// The ids of the subscribed topics that exist.
     pub(super) fn subscribed_ids(
         &self,
         subscription: &Subscription,
@@ -31,7 +31,7 @@ impl ConsumerGroup {
         let members = self.members.len();
         match self.regexes.values().next() {
             None => self.wanted.values().all(|wanted| wanted.by_name == members),
-            // All members use one expression and no names.
+            // All members use the same expression and no topic names.
             Some(count) if *count == members => {
                 self.wanted.values().all(|wanted| wanted.by_regex == 1 && wanted.by_name == 0)
             }
@@ -39,8 +39,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members prefer. A tie goes to the one that comes first in a small
-    /// Java hash table, as it does in Kafka.
+    /// The assignor that most members prefer. As in Kafka, ties are broken by the iteration order of a small Java hash
+    /// table.
     pub(super) fn preferred_assignor(&self) -> Option<&str> {
         let bucket = |name: &str| {
             let hash = java_string_hash(name).cast_unsigned();
@@ -64,8 +64,8 @@ impl ConsumerGroup {
                 partitions.insert(info.id, info.partitions);
             }
         }
-        // A damaged log may assign a partition twice or assign one that does not exist. Such
-        // entries are dropped here, because the assignors rely on that.
+        // A corrupt log may assign a partition twice, or assign a nonexistent partition. Drop such entries, because the
+        // assignors assume that there are none.
         let mut free: BTreeMap<TopicId, Vec<bool>> = BTreeMap::new();
         for (topic, count) in &partitions {
             free.insert(*topic, vec![true; usize::try_from(*count).unwrap_or(0)]);
@@ -95,8 +95,7 @@ impl ConsumerGroup {
 }
 
 impl Edit<'_> {
-    /// Computes a new target if needed, and if the assignment interval has passed since the last
-    /// one.
+    /// Computes a new target assignment if the current one is stale and the assignment interval has passed.
     pub(super) fn renew_target(&mut self, fx: &Effects, topics: &KnownTopics, now: Now) {
         let group = &*self.group;
         if group.epoch <= group.target_epoch {

@@ -101,7 +101,7 @@ impl GroupShard {
 }
 
 fn describe_classic(id: GroupId, group: &ClassicGroup) -> DescribedGroup {
-    // Metadata belongs to a protocol, and one is chosen only while the group is stable.
+    // Member metadata is per protocol, and a protocol is selected only while the group is stable.
     let stable = matches!(group.state(), State::Stable);
     let protocol = group.protocol_name.as_ref().filter(|_| stable);
     let member = |member: &Member| DescribedMember {

@@ -1,5 +1,4 @@
-//! Classic requests to a consumer group, and groups that change their protocol while they have
-//! members (KIP-848).
+//! Classic protocol requests to a consumer group, and online migration between the protocols (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -21,7 +20,7 @@ use crate::records;
 use crate::registry::Group;
 
 impl GroupShard {
-    /// Handles the join of a classic member to a consumer group that has members.
+    /// Handles a classic member's JoinGroup request to a non-empty consumer group.
     pub(super) fn join_consumer(
         &mut self,
         now: Now,
@@ -81,7 +80,7 @@ impl GroupShard {
         Ok(())
     }
 
-    /// Returns the assignment of a classic member.
+    /// Responds to a classic member's SyncGroup request with its assignment.
     pub(super) fn sync_consumer(&mut self, now: Now, request: &SyncGroup, token: Token) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.consumer_mut(&request.group) else { return };
@@ -99,7 +98,7 @@ impl GroupShard {
         }
     }
 
-    /// Handles members that leave or that an administrator removes; all in one epoch.
+    /// Removes members that leave or that an administrator removes, with a single epoch bump.
     pub(super) fn leave_consumer(
         &mut self,
         now: Now,
@@ -123,8 +122,7 @@ impl GroupShard {
         left
     }
 
-    /// Removes members. If all remaining ones use the classic protocol, the group becomes a classic
-    /// one.
+    /// Removes members. If all remaining members use the classic protocol, the group is downgraded to a classic group.
     pub(super) fn fence_consumers(
         &mut self,
         now: Now,
@@ -164,7 +162,7 @@ impl GroupShard {
         ClassicGroup::from_consumer(group, gone, &*self.topics.now, now)
     }
 
-    /// Replaces a consumer group by a classic group with the same members.
+    /// Replaces a consumer group with a classic group that has the same members.
     fn downgrade(
         &mut self,
         now: Now,
@@ -187,7 +185,7 @@ impl GroupShard {
         }
     }
 
-    /// Resumes a group whose removal could not be written to the log.
+    /// Resumes a group whose removal failed to be written to the log.
     pub(super) fn resume(&mut self, now: Now, id: &GroupId) {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {
@@ -203,7 +201,7 @@ impl GroupShard {
     }
 }
 
-/// The member that a leave request names, by static id if there is one.
+/// Finds the member that a LeaveGroup entry refers to, by instance id if one is given.
 fn leaver(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<MemberId, GroupError> {
     let Some(instance) = &leaving.instance else {
         let member = group.member(&leaving.member);

@@ -1,4 +1,4 @@
-//! Results of appends: written, committed, failed or too late.
+//! Append results: written, committed, failed or timed out.
 
 use ottla_coordinator::Committed;
 use ottla_types::Offset;
@@ -12,11 +12,11 @@ use crate::registry::Group;
 use crate::timers::{Timer, TimerKey};
 
 impl GroupShard {
-    /// Reports that the last append is in the log; `end` is the offset after its last record. Its
-    /// responses wait until the high watermark reaches `end`.
+    /// Reports that the last append is in the log; `end` is the offset after its last record. Its responses wait until
+    /// the high watermark reaches `end`.
     ///
     /// # Panics
-    /// If no append is outstanding, or one with another id.
+    /// Panics if no append is outstanding, or if the outstanding append has a different id.
     pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.fx.journal.appended(id, end, now.mono, self.fx.config.commit_timeout);
         self.release(now);
@@ -31,11 +31,11 @@ impl GroupShard {
         }
     }
 
-    /// Reports that the last append failed. It is undone with all changes after it, and the
-    /// requests are answered with an error.
+    /// Reports that the last append failed. Its changes and all later changes are undone, and the affected requests
+    /// receive an error.
     ///
     /// # Panics
-    /// If no append is outstanding, or one with another id.
+    /// Panics if no append is outstanding, or if the outstanding append has a different id.
     pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
         let error = GroupError::from(failure);
         let failed = self.fx.journal.failed_with_later(id);
@@ -58,7 +58,7 @@ impl GroupShard {
         self.watch_commits();
     }
 
-    /// Fails the responses that have waited too long for a commit. Their records stay in the log.
+    /// Fails the requests that timed out waiting for a commit. Their records stay in the log.
     pub(super) fn give_up(&mut self, now: Now) {
         for done in self.fx.journal.give_up(now.mono) {
             self.finish(now, done, Err(GroupError::CoordinatorNotAvailable));
@@ -75,8 +75,7 @@ impl GroupShard {
 
     fn commit(&mut self, op: Op) {
         match op {
-            // A consumer group has only one view; responses about it wait for its uncommitted
-            // records.
+            // These groups have only one view; responses about them wait for their uncommitted records.
             Op::Consumer { .. } | Op::Share { .. } | Op::Streams { .. } => {}
             Op::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);
@@ -99,7 +98,7 @@ impl GroupShard {
             Op::Streams { group, undo } => self.undo_streams(now, &group, *undo),
             Op::Offset { group, topic, partition } => self.offsets.undo(&group, &topic, partition),
             Op::Held { producer, key, before } => self.offsets.undo_hold(producer, key, before),
-            // It takes effect only when it is committed, so there is nothing to undo.
+            // A marker takes effect only when it is committed, so there is nothing to undo.
             Op::Ended { .. } => {}
             Op::Created(id) => {
                 let watched = match self.groups.undo_create(&id) {
@@ -121,7 +120,7 @@ impl GroupShard {
     }
 
     fn finish(&mut self, now: Now, done: Done, result: Result<(), GroupError>) {
-        assert!(self.phase == Phase::Active, "only an active shard commits");
+        assert!(self.phase == Phase::Active, "only an active shard can complete appends");
         let Self { groups, fx, .. } = self;
         match done {
             Done::Reply { token, response } => match result {
@@ -139,8 +138,8 @@ impl GroupShard {
                 }
             }
             Done::GroupCreated { group, token } => {
-                // This handles commits that take too long. If the append failed, the group is gone
-                // and its members were answered.
+                // This handles commit timeouts. If the append failed, the group is already gone and its members'
+                // requests were rejected.
                 if let Err(error) = result
                     && let Some(group) = groups.classic_mut(&group)
                     && let Some(member) = group.joined_by(token)

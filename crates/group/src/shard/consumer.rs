@@ -46,7 +46,7 @@ impl GroupShard {
             }
         }
         let Self { groups, fx, topics, .. } = self;
-        let group = groups.consumer_mut(&beat.group).expect("a group that was let in is there");
+        let group = groups.consumer_mut(&beat.group).expect("the admitted group must exist");
         let (epoch, is_new) = (group.epoch, group.member(&beat.member).is_none());
         let mut edit = Edit::new(group);
         edit.view = view;
@@ -84,8 +84,8 @@ impl GroupShard {
         }
     }
 
-    /// Responds when the records are committed. Without records it waits for earlier ones, because
-    /// a response must describe only what is in the log.
+    /// Appends the records and responds once they are committed. If there are none, waits for earlier records, because
+    /// a response must reflect only committed state.
     pub(super) fn append_then_reply(
         &mut self,
         records: Vec<Record>,
@@ -136,7 +136,7 @@ impl GroupShard {
             (id, described)
         };
         let described = groups.into_iter().map(describe).collect();
-        // The description is of the newest state, so it waits until that is committed.
+        // The description reflects the newest state, so the response waits until that state is committed.
         self.reply_after_all(token, Response::ConsumerGroupDescribe(described));
     }
 
@@ -154,8 +154,8 @@ impl GroupShard {
         Err(Refused::new(GroupError::GroupIdNotFound, text))
     }
 
-    /// Takes over new topic metadata. `changed` are the topics that were created, deleted or
-    /// modified; `created` tells whether any is new.
+    /// Installs new topic metadata. `changed` lists the topics that were created, deleted or modified; `created` is
+    /// true if any of them is new.
     pub fn topics_changed(&mut self, topics: Arc<dyn Topics>, changed: &[Topic], created: bool) {
         self.topics.replace(topics, changed, created);
         for group in self.groups.consumer_groups() {
@@ -165,7 +165,7 @@ impl GroupShard {
         }
     }
 
-    /// Removes a member that has taken too long to give up partitions.
+    /// Fences a member that did not revoke its partitions within the rebalance timeout.
     pub(super) fn consumer_late(
         &mut self,
         now: Now,
@@ -187,8 +187,7 @@ impl GroupShard {
         self.note_progress(now, group, epoch);
     }
 
-    /// Notes in the history whether a rebalance has begun since the epoch `before`, or has
-    /// completed.
+    /// Records in the history that a rebalance has started since epoch `before`, or has completed.
     pub(super) fn note_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
         let (epoch, members, group) = match self.groups.get(id) {
             Some(all @ Group::Consumer(group)) => (group.epoch, group.members().len(), all),
@@ -223,11 +222,11 @@ impl GroupShard {
         }
     }
 
-    /// Undoes a change that could not be written to the log.
+    /// Undoes a change that failed to be written to the log.
     pub(super) fn undo_consumer(&mut self, now: Now, id: &GroupId, undo: Undo) {
         let Self { groups, fx, .. } = self;
-        // The group's creation may be undone too, but only after this.
-        let group = groups.consumer_mut(id).expect("a changed group is there");
+        // If the group's creation is undone too, that happens after this change.
+        let group = groups.consumer_mut(id).expect("the changed group must exist");
         let member = match &undo {
             Undo::Member(member, Some(_)) => Some(member.clone()),
             _ => None,
@@ -259,7 +258,7 @@ impl GroupShard {
                 return;
             }
             Some(Group::Consumer(_)) => {}
-            // In a compacted log, offsets may come before the group.
+            // In a compacted log, offset records may precede the group's records.
             Some(Group::Classic(group)) if group.is_simple() && live => {}
             None if live => {}
             Some(Group::Classic(_)) | None => return,
@@ -280,7 +279,7 @@ impl GroupShard {
         self.groups.replay_set(id.clone(), Group::Consumer(Box::new(group)));
     }
 
-    /// Starts the sessions of all members after loading.
+    /// Starts the session timers of all members after loading.
     pub(super) fn consumers_loaded(&mut self, now: Now) {
         let Self { groups, fx, .. } = self;
         for group in groups.consumer_groups() {
@@ -293,14 +292,14 @@ impl GroupShard {
     }
 }
 
-/// The group of an accepted heartbeat.
+/// Whether an accepted heartbeat is for an existing group or a new one.
 enum Admitted {
     Known,
-    /// To be created, with the members of the classic group that it replaces.
+    /// The group must be created, with the members of the classic group that it replaces, if any.
     New(Option<Converted>),
 }
 
-/// Restarts the session and the rebalance timeout of a member.
+/// Restarts a member's session timer and rebalance timer.
 pub(super) fn watch(
     fx: &mut crate::effects::Effects,
     now: Now,

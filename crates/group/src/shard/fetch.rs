@@ -1,4 +1,5 @@
-//! OffsetFetch: reads the committed view, or the newest one if the response waits for its commit.
+//! OffsetFetch: reads the committed view, or with `require_stable` the newest view, in which case the response waits
+//! for the commit.
 
 use super::GroupShard;
 use crate::api::{

@@ -9,27 +9,30 @@ use crate::names::{GroupId, Now};
 use crate::records::{self, Replayed};
 use crate::registry::Group;
 
-/// A record of the partition.
+/// A record read from the partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedRecord {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
     /// The producer, if the record belongs to a transaction.
     pub transaction_of: Option<ProducerId>,
-    /// Its key; a record without one is skipped.
+    /// The record's key. A record without a key is skipped.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The record's value; `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
 impl GroupShard {
-    /// Applies a record from the log. Records that cannot be read (damaged, or of a newer Kafka)
-    /// are counted and skipped.
+    /// Applies a record from the log. Undecodable records (corrupt, or written by a newer Kafka version) are counted
+    /// and skipped.
     ///
     /// # Panics
-    /// If the shard is not loading.
+    /// Panics if the shard is not loading.
     pub fn replay(&mut self, record: &LoggedRecord) {
-        assert!(self.phase == Phase::Loading, "records are replayed before the shard serves");
+        assert!(
+            self.phase == Phase::Loading,
+            "records can only be replayed while the shard is loading"
+        );
         let read = record.key.as_ref().map(|key| records::read(key, record.value.as_ref()));
         match read {
             Some(Ok(Some(replayed))) => self.apply(record, replayed),
@@ -64,8 +67,7 @@ impl GroupShard {
         }
     }
 
-    /// Creates a group for offsets if there is none: a group without members has no record of its
-    /// own.
+    /// Creates a simple group to hold offsets if the group does not exist. Such a group has no group metadata record.
     pub(super) fn ensure_group(&mut self, id: &GroupId) {
         if self.groups.get(id).is_none() {
             let group = ClassicGroup::loaded(id.clone(), None);
@@ -76,28 +78,31 @@ impl GroupShard {
     /// Applies a marker that ends a producer's transaction.
     ///
     /// # Panics
-    /// If the shard is not loading.
+    /// Panics if the shard is not loading.
     pub fn replay_marker(&mut self, producer: ProducerId, committed: bool) {
-        assert!(self.phase == Phase::Loading, "records are replayed before the shard serves");
+        assert!(
+            self.phase == Phase::Loading,
+            "markers can only be replayed while the shard is loading"
+        );
         let marked_at = self.offsets.note_marker();
         for group in self.offsets.end_transaction(producer, committed, marked_at) {
             self.ensure_group(&group);
         }
     }
 
-    /// Starts serving after everything up to `end` was replayed; all of it is committed. The
-    /// sessions of all members restart.
+    /// Starts serving requests once the log has been replayed up to `end`, all of which is committed. Restarts the
+    /// sessions of all members.
     ///
     /// # Panics
-    /// If the shard is not loading.
+    /// Panics if the shard is not loading.
     pub fn loaded(&mut self, now: Now, end: Offset) {
-        assert!(self.phase == Phase::Loading, "a shard is loaded once");
+        assert!(self.phase == Phase::Loading, "a shard can only be loaded once");
         self.phase = Phase::Active;
         self.high_watermark = end;
         let Self { groups, fx, .. } = self;
         for group in groups.classic_groups() {
             group.start_all_sessions(fx, now);
-            // The size limit may have been lowered; the last members to join again are refused.
+            // The size limit may have been lowered; the last members to rejoin are rejected.
             if fx.config.group_size_max < group.members().len() {
                 group.prepare_rebalance(fx, now);
             }

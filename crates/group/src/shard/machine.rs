@@ -1,4 +1,4 @@
-//! The shard as a [`Machine`], for a [`Driver`](ottla_coordinator::Driver) that runs it on its partition.
+//! Implements [`Machine`] for the shard, so that a [`Driver`](ottla_coordinator::Driver) can run it on its partition.
 
 use std::convert::Infallible;
 

@@ -54,9 +54,8 @@ impl GroupShard {
         self.join_new_group(now, request, token)
     }
 
-    /// Writes a new group to the log at once, so that it exists after a restart and a first member
-    /// that was only given an id can join it. As in Kafka, the group stays, empty, if it refuses
-    /// the first member.
+    /// Creates a group and writes it to the log immediately, so that it survives a restart and a pending first member
+    /// can still join it. As in Kafka, the group remains, empty, if it rejects the first member.
     fn join_new_group(
         &mut self,
         now: Now,
@@ -68,7 +67,7 @@ impl GroupShard {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
         let (mut records, mut ops) = (Vec::new(), Vec::new());
-        // An empty group of another kind is removed first, because its timers have the same keys.
+        // Remove an empty group of another type first, because its timers have the same keys.
         self.remove_group(&id, &mut records, &mut ops);
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);
@@ -79,12 +78,12 @@ impl GroupShard {
         joined
     }
 
-    /// Whether the limit on groups allows one with this id.
+    /// Whether the group exists or can be created without exceeding the group limit.
     pub(super) fn has_room_for_group(&self, id: &GroupId) -> bool {
         self.groups.get(id).is_some() || self.groups.len() < self.fx.config.groups_max
     }
 
-    /// Removes a group that another one replaces, with tombstones for all its records.
+    /// Removes a group that is deleted or replaced, writing tombstones for all its records.
     pub(super) fn remove_group(
         &mut self,
         id: &GroupId,

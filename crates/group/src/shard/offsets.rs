@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetDelete, also in transactions.
+//! OffsetCommit, TxnOffsetCommit and OffsetDelete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::state::State;
 /// A deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// Its name; a new topic may have the same.
+    /// The topic name, which a new topic may reuse.
     pub topic: Topic,
-    /// Its id.
+    /// The topic id.
     pub topic_id: TopicId,
 }
 
 impl GroupShard {
-    /// Stores offsets; those of a transaction take effect when it commits.
+    /// Commits offsets. Transactional offsets take effect when the transaction commits.
     pub(super) fn commit_offsets(
         &mut self,
         now: Now,
@@ -56,7 +56,7 @@ impl GroupShard {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.partition;
-                // Kafka counts UTF-16 units, the `char`s of a Java string.
+                // Kafka counts UTF-16 code units, the `char`s of a Java string.
                 let length = partition.metadata.encode_utf16().count();
                 if self.fx.config.offset_metadata_max < length {
                     partitions.push((index, Err(GroupError::OffsetMetadataTooLarge)));
@@ -73,7 +73,7 @@ impl GroupShard {
         }
         let response = Response::OffsetCommit(results);
         if records.is_empty() {
-            // No offset is stored, so the group gets no record and would be lost at a restart.
+            // No offset was stored, so the new group would have no record and would not survive a restart.
             if create {
                 self.groups.undo_create(&request.group);
             }
@@ -104,8 +104,7 @@ impl GroupShard {
         }
     }
 
-    /// Writes the marker of a transaction. When it is committed, the transaction's offsets are
-    /// stored or dropped.
+    /// Writes a transaction marker. Once the marker is committed, the transaction's offsets are applied or discarded.
     pub(super) fn end_transaction(&mut self, end: EndTransaction, token: Token) {
         let marked_at = self.offsets.note_marker();
         let ended = Op::Ended { producer: end.producer.id, committed: end.committed, marked_at };
@@ -113,8 +112,8 @@ impl GroupShard {
         self.fx.append_as(Writer::Marker(end), Vec::new(), vec![ended], vec![done]);
     }
 
-    /// Checks a commit. `Ok(true)` if the group must be created: consumers without group
-    /// management, and administrators, may commit for a group that does not exist.
+    /// Validates a commit. Returns `Ok(true)` if the group must be created: administrators and consumers without group
+    /// management may commit to a nonexistent group.
     fn check_commit(
         &mut self,
         now: Now,
@@ -131,8 +130,7 @@ impl GroupShard {
             }
             None if request.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),
-            // Transactional clients may leave out member and epoch (before KIP-447 they had no
-            // fields for them).
+            // Transactional clients may omit the member id and epoch (the fields did not exist before KIP-447).
             Some(Group::Consumer(_) | Group::Streams(_)) if transactional && unmanaged => Ok(false),
             Some(Group::Consumer(group)) => {
                 group.check_commit(request, transactional).map(|()| false)
@@ -237,8 +235,9 @@ impl GroupShard {
         }
     }
 
-    /// Removes the offsets of deleted topics, also from open transactions. Offsets stored for
-    /// another topic of the same name stay. During the load the topics are remembered until its end.
+    /// Removes the offsets of deleted topics, including pending transactional offsets. Offsets committed for a
+    /// different topic with the same name are kept. While the shard is loading, the removal is deferred until loading
+    /// completes.
     pub fn topics_deleted(&mut self, topics: &[DeletedTopic]) {
         match self.phase {
             Phase::Loading => return self.deleted.extend_from_slice(topics),

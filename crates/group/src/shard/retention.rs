@@ -13,14 +13,14 @@ use crate::timers::Timer;
 /// When the retention time of an offset starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Began {
-    /// When it was committed.
+    /// When the offset was committed.
     AtCommit,
     /// When the group became empty.
     AtEmpty(WallTime),
 }
 
 impl GroupShard {
-    /// Schedules the next search for expired offsets.
+    /// Schedules the next check for expired offsets.
     pub(super) fn schedule_retention(&mut self, now: Now) {
         let at = now.mono.after(self.fx.config.offsets_retention_check_interval);
         self.fx.timers.schedule(at, Timer::Retention);
@@ -53,13 +53,13 @@ impl GroupShard {
                 }
             }
         }
-        // A client that was given a member id is about to join this group.
+        // A pending member is about to join, so its group is still in use.
         let unused = match group {
             Group::Classic(group) => {
                 matches!(group.state(), State::Empty) && !group.has_pending_joins()
             }
             Group::Consumer(group) => group.is_empty(),
-            // A queue keeps its place for as long as it is not deleted.
+            // A share group never expires; it keeps its state until it is deleted.
             Group::Share(_) => false,
             Group::Streams(group) => group.is_empty(),
         };
@@ -98,7 +98,7 @@ fn began(group: &Group) -> Option<Began> {
         return Some(Began::AtCommit);
     }
     match group.state() {
-        // Old records do not say when the group became empty.
+        // Old records do not contain the time when the group became empty.
         State::Empty => Some(group.state_since.map_or(Began::AtCommit, Began::AtEmpty)),
         State::Stable if group.is_of_consumers() && group.knows_subscription() => {
             Some(Began::AtCommit)

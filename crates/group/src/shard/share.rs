@@ -1,4 +1,4 @@
-//! Requests, timers and records of share groups; [`crate::share`] decides.
+//! Share group requests, timers and records. The group logic is in [`crate::share`].
 
 use super::GroupShard;
 use crate::api::{GroupError, Refused, Response, ShareRequest, ShareResponse, StateWork};
@@ -9,7 +9,7 @@ use crate::registry::Group;
 use crate::share::{Change, Edit, ShareGroup, check};
 
 impl GroupShard {
-    /// Whether this is a share group, whose state must be deleted before it can be.
+    /// Whether `id` is a share group, whose share-partition state must be deleted before the group itself.
     pub fn is_share_group(&self, id: &GroupId) -> bool {
         matches!(self.groups.get(id), Some(Group::Share(_)))
     }
@@ -25,7 +25,7 @@ impl GroupShard {
             Ok(None) => {}
         }
         let Self { groups, fx, topics, .. } = self;
-        let group = groups.share_mut(id).expect("a group that was let in is there");
+        let group = groups.share_mut(id).expect("the admitted group must exist");
         let mut edit = Edit { group, records: Vec::new(), ops };
         let response = match request {
             ShareRequest::Heartbeat(beat) => {
@@ -74,7 +74,7 @@ impl GroupShard {
         self.append_then_reply(records, ops, token, Response::Share(Ok(response)));
     }
 
-    /// Returns the group if it must be made for the request.
+    /// Validates a request. Returns a new group if the request must create one.
     fn admit_share(
         &self,
         id: &GroupId,
@@ -106,7 +106,7 @@ impl GroupShard {
         Ok(is_new.then_some(new))
     }
 
-    /// Removes a member whose session has ended.
+    /// Removes a member whose session has expired.
     pub(super) fn share_silent(&mut self, id: &GroupId, member: &MemberId) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.share_mut(id).filter(|it| it.members.contains_key(member)) else {
@@ -121,7 +121,7 @@ impl GroupShard {
         if let Change::Member(member, Some(_)) = &undo {
             self.fx.start_session(now, id, member, self.fx.config.share_times(id).session_timeout);
         }
-        let group = self.groups.share_mut(id).expect("a changed group is there");
+        let group = self.groups.share_mut(id).expect("the changed group must exist");
         group.apply(undo);
         group.work_has_failed();
     }
@@ -134,7 +134,7 @@ impl GroupShard {
             }
             Some(Group::Share(group)) => drop(group.apply(change)),
             _ if is_tombstone => {}
-            // In a compacted log, offsets of an earlier group with this id may still be there.
+            // A compacted log may still contain offsets of an earlier group with this id.
             Some(Group::Classic(group)) if !group.is_simple() => {
                 self.fx.counters.skipped_records += 1
             }
@@ -153,7 +153,7 @@ impl GroupShard {
             group.loaded();
             members.extend(group.members.keys().map(|member| (group.id.clone(), member.clone())));
         }
-        // So that runs can be repeated.
+        // Sort for determinism.
         members.sort();
         for (id, member) in members {
             self.fx.start_session(

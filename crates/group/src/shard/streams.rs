@@ -1,4 +1,4 @@
-//! Requests, timers and records of streams groups; [`crate::streams`] decides.
+//! Streams group requests, timers and records. The group logic is in [`crate::streams`].
 
 use super::GroupShard;
 use crate::api::{
@@ -44,7 +44,7 @@ impl GroupShard {
         let (new, joins) = (StreamsGroup::new(id.clone()), beat.epoch == Epoch(0));
         let known = match self.groups.get(id) {
             Some(Group::Streams(group)) => Some(&**group),
-            // An application that has stopped with the classic protocol keeps its offsets.
+            // A stopped application that used the classic protocol keeps its offsets.
             Some(Group::Classic(group)) if joins && group.is_vacant() => None,
             None if joins && self.has_room_for_group(id) => None,
             None if joins => return Err(Err(GroupError::CoordinatorNotAvailable.into())),
@@ -58,7 +58,7 @@ impl GroupShard {
             ops.push(Op::Created(id.clone()));
         }
         let Self { groups, fx, topics, .. } = self;
-        let group = groups.streams_mut(id).expect("a group that was let in is there");
+        let group = groups.streams_mut(id).expect("the admitted group must exist");
         let (member, before) = (beat.member.clone(), group.epoch());
         if beat.epoch == Epoch::LEFT {
             fx.history.note(now, id, GroupChange::Left(member, None));
@@ -77,7 +77,8 @@ impl GroupShard {
         Ok(())
     }
 
-    /// Removes a member whose session has ended, or with `late` one that has not given up its tasks in that epoch.
+    /// Removes a member whose session has expired or, if `rebalance_epoch` is set, a member that failed to revoke its
+    /// tasks in that epoch.
     pub(super) fn fence_streams(
         &mut self,
         now: Now,
@@ -103,7 +104,7 @@ impl GroupShard {
     }
 
     pub(super) fn undo_streams(&mut self, now: Now, id: &GroupId, undo: Change) {
-        let group = self.groups.streams_mut(id).expect("a changed group is there");
+        let group = self.groups.streams_mut(id).expect("the changed group must exist");
         if let Change::Member(member, _) | Change::Current(member, _) = group.apply(undo) {
             group.watch(&mut self.fx, now, &member);
         }
@@ -120,7 +121,7 @@ impl GroupShard {
             }
             Some(Group::Streams(group)) => drop(group.apply(change)),
             _ if is_tombstone => {}
-            // In a compacted log, offsets may come before the group.
+            // In a compacted log, offset records may precede the group's records.
             Some(Group::Classic(group)) if !group.is_simple() => {
                 self.fx.counters.skipped_records += 1
             }
@@ -135,7 +136,7 @@ impl GroupShard {
 
     pub(super) fn streams_loaded(&mut self, now: Now) {
         let mut all = Vec::from_iter(self.groups.all());
-        // So that runs can be repeated.
+        // Sort for determinism.
         all.sort_by_key(|(id, _)| *id);
         for (_, group) in all {
             if let Group::Streams(group) = group {

@@ -1,6 +1,7 @@
-//! The assignor `simple`: every partition gets the same number of members, as few as give each member a partition.
+//! The `simple` assignor: every partition is assigned to the same number of members, the minimum needed for every
+//! member to get a partition.
 //!
-//! Topics with the same subscribers are shared out together. Members keep their partitions as far as that allows.
+//! Topics with the same subscribers are assigned together. Members keep their partitions where possible.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,8 +9,8 @@ use ottla_types::{PartitionIndex, TopicId};
 
 use crate::api::PartitionSet;
 
-/// The partitions of each member. `topics` has the partitions of each topic with its subscribers, which are places in
-/// `before`.
+/// Returns each member's partitions. `topics` yields each topic's partitions and its subscribers, which are indexes
+/// into `before`.
 pub(super) fn assign(
     topics: impl Iterator<Item = (Vec<(TopicId, PartitionIndex)>, Vec<usize>)>,
     before: &[PartitionSet],
@@ -68,7 +69,10 @@ mod tests {
                 has = assign(topics(), &has);
                 let sizes = has.iter().map(|all| all.values().flatten().count());
                 let (least, most) = (sizes.clone().min().unwrap(), sizes.max().unwrap());
-                assert!(0 < least && most <= least + 1, "{count} for {members}: {has:?}");
+                assert!(
+                    0 < least && most <= least + 1,
+                    "unbalanced assignment of {count} partitions to {members} members: {has:?}"
+                );
                 for (id, index) in &partitions {
                     let readers = has.iter().filter(|all| all[id].contains(index)).count();
                     assert!(0 < readers && readers <= members.div_ceil(partitions.len()));

@@ -1,4 +1,5 @@
-//! A heartbeat of a share group's member: its subscription, the group's epoch, the target, and its partitions.
+//! ShareGroupHeartbeat: updates the member's subscription, the group epoch, the target assignment and the member's
+//! assignment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::names::{Epoch, MemberId, Now, Topic};
 use crate::records::text;
 use crate::topics::KnownTopics;
 
-/// Whether the group takes this heartbeat.
+/// Validates a heartbeat against the group.
 pub(crate) fn check(
     group: &ShareGroup,
     config: &GroupConfig,
@@ -33,16 +34,19 @@ pub(crate) fn check(
             return Err(Refused::new(GroupError::UnknownMemberId, text));
         }
         if most <= group.members.len() {
-            let text =
-                format!("Share group {id} has {most} members, which is group.share.max.size.");
+            let text = format!(
+                "Share group {id} has reached its maximum of {most} members (group.share.max.size)."
+            );
             return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
         }
     }
-    // The answer that has brought the last epoch may be lost.
+    // The response that carried the latest epoch may have been lost.
     let known = group.currents.get(member).map(|it| [it.member_epoch, it.previous_member_epoch]);
     if 0 < beat.epoch.0 && !known.is_some_and(|known| known.contains(&beat.epoch.0)) {
-        let text =
-            format!("Member {member} does not have epoch {}, and must join again.", beat.epoch);
+        let text = format!(
+            "Member {member} sent the invalid member epoch {} and must rejoin.",
+            beat.epoch
+        );
         return Err(Refused::new(GroupError::FencedMemberEpoch, text));
     }
     Ok(())
@@ -86,7 +90,7 @@ impl Edit<'_> {
                 work = self.begin_initializing(&fx.config, &*topics.now, now, missing);
             }
         }
-        // A member that joins has no epoch yet, and one with its previous epoch has missed a response.
+        // A joining member has no epoch yet, and a member that sends its previous epoch has missed a response.
         let is_behind =
             self.group.currents.get(&member).is_none_or(|it| it.member_epoch != beat.epoch.0);
         let (epoch, assigned) = self.reconcile(topics, &member);
@@ -99,7 +103,7 @@ impl Edit<'_> {
         (ConsumerGroupHeartbeatResponse { member, epoch, interval, assignment }, work)
     }
 
-    /// Removes a member that has left or is silent.
+    /// Removes a member that has left or whose session has expired.
     pub(crate) fn remove(&mut self, fx: &mut Effects, topics: &mut KnownTopics, member: &MemberId) {
         self.set(Change::Current(member.clone(), None));
         self.set(Change::Target(member.clone(), None));
@@ -109,7 +113,7 @@ impl Edit<'_> {
         fx.end_session(&self.group.id, member);
     }
 
-    /// Returns whether the member's topics have changed.
+    /// Stores the member's metadata and returns whether its subscribed topics changed.
     fn subscribe(&mut self, beat: &ShareHeartbeat) -> bool {
         let old = self.group.members.get(&beat.member);
         let old_names = old.map(|old| &old.subscribed_topic_names);
@@ -129,7 +133,7 @@ impl Edit<'_> {
         has_changed
     }
 
-    /// Computes the target, if it is behind the group and the last one is old enough.
+    /// Recomputes the target assignment if it is stale and the assignment interval has passed.
     fn assign(&mut self, topics: &KnownTopics, now: Now, names: &BTreeSet<Topic>, pause: Duration) {
         let group = &*self.group;
         let last = WallTime::from_millis(
@@ -163,7 +167,7 @@ impl Edit<'_> {
         self.set(Change::TargetEpoch(Some(TargetEpoch { assignment_epoch, assignment_timestamp })));
     }
 
-    /// Gives a member what it still subscribes to of its target.
+    /// Assigns the member its target partitions for the topics that it still subscribes to.
     fn reconcile(&mut self, topics: &KnownTopics, member: &MemberId) -> (Epoch, PartitionSet) {
         let (group, epoch) = (&*self.group, self.group.assignment_epoch());
         let names = group.members.get(member).into_iter().flat_map(|it| &it.subscribed_topic_names);
@@ -189,7 +193,7 @@ impl Edit<'_> {
 }
 
 impl ShareGroup {
-    /// Whether the current target lacks a partition that has got its state since.
+    /// Whether a partition was initialized after the current target assignment was computed, and is missing from it.
     fn has_unassigned(&self, topics: &KnownTopics, names: &BTreeSet<Topic>) -> bool {
         if self.assignment_epoch() < self.epoch() {
             return false;
@@ -206,7 +210,7 @@ impl ShareGroup {
     }
 }
 
-/// The interval of heartbeats while a new assignment is about to come.
+/// The heartbeat interval while a new assignment is imminent.
 const SOON: Duration = Duration::from_millis(500);
-/// The only state of a share group's member.
+/// The only state that a share group member can be in.
 const STABLE: i8 = 0;

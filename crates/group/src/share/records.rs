@@ -1,4 +1,4 @@
-//! Kafka's six records of a share group.
+//! Kafka's six share group record types.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
@@ -27,7 +27,7 @@ pub(super) fn write(group: &GroupId, change: &Change) -> Record {
     Record { key: key_of(id, group, member), value }
 }
 
-/// Reads a record whose id is from [`MEMBER`] to [`PARTITIONS`]; `key` is after the id.
+/// Decodes a record whose id is between [`MEMBER`] and [`PARTITIONS`]. `key` must be positioned after the id.
 pub(crate) fn read(
     id: i16,
     key: &mut Reader,

@@ -1,10 +1,11 @@
-//! Which partitions of a share group have state at the share coordinators.
+//! Tracks which partitions of a share group have state at the share coordinators.
 //!
-//! Work for them is recorded before it begins, so that a later coordinator knows all state that there may be. Only
-//! initialized partitions are assigned.
+//! Initializations and deletions are recorded before they start, so that a later coordinator knows about all state that
+//! may exist. Only initialized partitions are assigned.
 //!
-//! Initializations of a partition overlap after a failed append, a timeout or a coordinator change. One with a higher
-//! state epoch discards the state whenever it arrives, so only the latest one makes the partition assignable.
+//! Initializations of a partition can overlap after a failed append, a timeout or a coordinator change. An
+//! initialization with a higher state epoch discards the existing state whenever it arrives, so only the latest one
+//! makes the partition assignable.
 
 use std::collections::BTreeSet;
 
@@ -48,17 +49,17 @@ impl ShareGroup {
         self.stages() != Stages::default()
     }
 
-    /// The request that was to hand out work is refused, so the next heartbeat may try again.
+    /// Allows the next heartbeat to retry, because the request that would have issued the work has failed.
     pub(crate) fn work_has_failed(&mut self) {
         self.busy_until = None;
     }
 
-    /// Notes that the group is loaded from the log.
+    /// Records the group epoch at the end of loading.
     pub(crate) fn loaded(&mut self) {
         self.epoch_at_load = self.epoch();
     }
 
-    /// The partitions that an initialization with a state epoch above `epoch` may still reach.
+    /// The partitions for which an initialization with a state epoch above `epoch` may still be in flight.
     fn superseded(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
         let mut superseded = PartitionSet::new();
         for key in flatten(partitions) {
@@ -88,7 +89,7 @@ impl Edit<'_> {
         if after == before {
             return;
         }
-        // The share coordinators forget deleted topics by themselves.
+        // The share coordinators clean up deleted topics on their own.
         let name = |id| topics.name_of(TopicId(id)).map(|name| text(&name));
         let named = |all: &PartitionSet| {
             Vec::from_iter(wire(all).filter_map(|(topic_id, partitions)| {
@@ -130,7 +131,7 @@ impl Edit<'_> {
         self.hand_out(config, now, partitions)
     }
 
-    /// The new epoch fences leaders that still have the old state.
+    /// Starts reinitializing `partitions` in a new group epoch, which fences leaders that still have the old state.
     pub(crate) fn reset(
         &mut self,
         config: &GroupConfig,
@@ -142,7 +143,7 @@ impl Edit<'_> {
         self.begin_initializing(config, topics, now, partitions)
     }
 
-    /// Marks partitions as initialized unless `work` is superseded for them; returns those for which it is.
+    /// Marks partitions as initialized unless `work` was superseded for them. Returns the superseded partitions.
     pub(crate) fn complete_initialization(
         &mut self,
         topics: &dyn Topics,
@@ -157,7 +158,7 @@ impl Edit<'_> {
         superseded
     }
 
-    /// Partitions that have failed stay among the initializing ones, since they may have state.
+    /// Marks the partitions in `done` as initialized. Failed partitions remain initializing, since they may have state.
     pub(crate) fn initialized(
         &mut self,
         topics: &dyn Topics,
@@ -169,7 +170,7 @@ impl Edit<'_> {
             self.group.pending_state_epochs.remove(&key);
         }
         self.restage(topics, |stages| {
-            // The group's state may have been deleted meanwhile.
+            // The group's state may have been deleted in the meantime.
             let mut done = done.clone();
             done.retain(|id, _| stages.initializing.contains_key(id));
             subtract(&mut stages.initializing, &done);

@@ -1,9 +1,13 @@
-//! The target assignment of a streams group: balanced first, and then as near to the last one as it can be.
+//! The streams group assignor: balanced first, then as sticky as possible.
 //!
-//! Members differ by at most one active task, and processes get their share of the odd ones. A task that must move goes to
-//! where its state is, if there is room. Standby tasks of one task are in different processes.
+//! Active task counts differ by at most one between members, and the remainder is spread proportionally across
+//! processes. A task that must move goes to a process that has its state, if that process has capacity. A task's
+//! standby replicas are placed in different processes.
 
-#![allow(clippy::indexing_slicing, reason = "threads and processes are indexes that are made here")]
+#![allow(
+    clippy::indexing_slicing,
+    reason = "thread and process indexes are created in this module and always in bounds"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +15,13 @@ use ottla_codec::Str;
 
 use crate::api::{Task, TaskRole, Tasks};
 
-/// A member, as the assignor sees it.
+/// A member, as input to the assignor.
 pub(super) struct Thread<'a> {
     pub(super) process: &'a Str,
     pub(super) before: &'a Tasks,
 }
 
-/// Returns the tasks of each thread. `subtopologies` has their numbers of tasks, and whether they have state.
+/// Returns the tasks of each thread. `subtopologies` contains each subtopology's task count and whether it is stateful.
 pub(super) fn assign(
     subtopologies: &BTreeMap<Str, (i32, bool)>,
     threads: &[Thread<'_>],
@@ -30,7 +34,7 @@ pub(super) fn assign(
         (0..*count).map(|partition| Task { subtopology: id.clone(), partition })
     });
     let mut tasks = Vec::from_iter(all);
-    // A thread that must give tasks away keeps some of each subtopology.
+    // Sort by partition, so that a thread that must shed tasks keeps some from each subtopology.
     tasks.sort_by_key(|task| task.partition);
     let mut board = Board::new(threads);
     board.place_active(&tasks);
@@ -41,17 +45,18 @@ pub(super) fn assign(
     board.after
 }
 
-/// Threads and processes are their indexes.
+/// An assignment under construction. Threads and processes are identified by index.
 struct Board<'a> {
     processes: Vec<Vec<usize>>,
-    /// For each thread its process, and its place among that one's threads.
+    /// Each thread's process, and the thread's index within that process.
     seats: Vec<(usize, usize)>,
-    /// The threads that had a task, the active one first.
+    /// The threads that previously owned each task, active owner first.
     before: BTreeMap<&'a Task, Vec<(TaskRole, usize)>>,
     after: Vec<Tasks>,
-    /// The processes that have a task now.
+    /// The processes that each task has been assigned to so far.
     homes: BTreeMap<Task, Vec<usize>>,
-    /// Tasks, place and index of each thread: the first is the least loaded, and equals alternate between processes.
+    /// (task count, index within process, thread index) for each thread. The first entry is the least loaded thread;
+    /// ties alternate between processes.
     by_load: BTreeSet<(usize, usize, usize)>,
 }
 
@@ -94,7 +99,7 @@ impl<'a> Board<'a> {
         let mut open = tasks.to_vec();
         for wish in [Wish::SameThread, Wish::SameState, Wish::Any] {
             if wish == Wish::Any {
-                // Each subtopology is spread over the threads.
+                // Sort by subtopology, so that each one is spread across the threads.
                 open.sort();
             }
             open.retain(|task| {
@@ -125,10 +130,10 @@ impl<'a> Board<'a> {
                 false
             });
         }
-        assert!(open.is_empty(), "there is room for every task");
+        assert!(open.is_empty(), "every active task must be assigned");
     }
 
-    /// A thread keeps a standby task while it has fewer than `share` tasks.
+    /// Assigns standby tasks. A thread keeps a previous standby task as long as it has fewer than `quota` tasks.
     fn place_standby(&mut self, tasks: &[Task], copies: usize, share: usize) {
         for is_sticky in [true, false] {
             for task in tasks {
@@ -151,11 +156,11 @@ impl<'a> Board<'a> {
     }
 }
 
-/// Where an active task may go in one round.
+/// The threads that an active task may be assigned to in one round.
 #[derive(Clone, Copy, PartialEq)]
 enum Wish {
     SameThread,
-    /// To a process that has its state.
+    /// A thread in a process that has the task's state.
     SameState,
     Any,
 }
@@ -212,7 +217,7 @@ mod tests {
                 let kept = active(before).intersection(&active(after)).count();
                 prop_assert!(active(before).len().min(total / threads.len()) <= kept);
                 for (_, task) in after {
-                    prop_assert!(homes.entry(task).or_default().insert(process), "twice in a process");
+                    prop_assert!(homes.entry(task).or_default().insert(process), "a task is assigned twice within one process");
                 }
             }
             let processes = BTreeSet::from_iter(threads.iter().map(|it| it.0)).len();

@@ -1,7 +1,8 @@
-//! The tasks that a member has, and its steps towards its target.
+//! A member's current task assignment, and its reconciliation towards the target assignment.
 //!
-//! A member first gives up what is not in its target, and says so; only then it reaches the target's epoch. It gets a task
-//! once no other member has it as active, and no other thread of its process has it at all: they share a state directory.
+//! A member first revokes the tasks that are not in its target and acknowledges the revocation; only then does it
+//! advance to the assignment epoch. It is assigned a task once no other member has that task as active, and no other
+//! thread in its process has it in any role, because those threads share a state directory.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +12,17 @@ use super::StreamsGroup;
 use crate::api::{Task, TaskRole, Tasks};
 use crate::names::{Epoch, MemberId};
 
-/// Tasks, each with the epoch since which the member has had it. Only those of active tasks are stored.
+/// Tasks, each with the epoch in which it was assigned to the member. Only the epochs of active tasks are persisted.
 pub(super) type Held = BTreeMap<(TaskRole, Task), Epoch>;
 
-/// The values are those of Kafka's records.
+/// A member's reconciliation state. The discriminants match Kafka's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Progress {
     #[default]
     Stable = 1,
-    /// It must give up tasks.
+    /// The member must revoke tasks.
     Unrevoked = 2,
-    /// It waits for tasks that others must give up.
+    /// The member is waiting for other members to release tasks.
     Unreleased = 3,
 }
 
@@ -49,7 +50,8 @@ impl Current {
 }
 
 impl StreamsGroup {
-    /// The member's next step, if it can make one. `owned` is what it says that it has.
+    /// Computes the member's next assignment, or `None` if it cannot advance. `owned` contains the tasks that it
+    /// reports as owned.
     pub(super) fn step(&self, id: &MemberId, owned: Option<&Tasks>) -> Option<Current> {
         let (first, nothing) = (Current::default(), Tasks::new());
         let (old, goal) = (self.currents.get(id).unwrap_or(&first), self.assignment_epoch());
@@ -63,7 +65,7 @@ impl StreamsGroup {
         let (mut assigned, revoking): (Held, Held) =
             old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
         if may_have(&revoking) {
-            // After one revocation the next has its own epoch, so that the timeout of the first cannot end it.
+            // A revocation that follows another gets a new epoch, so that the first one's timeout does not apply to it.
             let epoch =
                 if old.revoking.is_empty() { old.epoch } else { old.epoch.next().min(goal) };
             let progress = Progress::Unrevoked;

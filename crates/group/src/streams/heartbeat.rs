@@ -1,4 +1,5 @@
-//! A heartbeat of a streams group's member: its metadata, the topology, the group's epoch, the target, and its tasks.
+//! StreamsGroupHeartbeat: updates the member's metadata, the topology, the group epoch, the target assignment and the
+//! member's tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use crate::records::text;
 use crate::timers::{Timer, TimerKey};
 use crate::topics::KnownTopics;
 
-/// The interval of heartbeats while the member's tasks are about to come.
+/// The heartbeat interval while the member is waiting for tasks.
 const SOON: Duration = Duration::from_millis(500);
 
-/// The answer to a heartbeat that is not taken.
+/// The response to a rejected heartbeat.
 pub(crate) type Rejection = Result<StreamsResponse, Refused>;
 
-/// Whether the group takes this heartbeat; returns the layout that it has afterwards, unless the member leaves.
+/// Validates a heartbeat and returns the group's resulting resolved topology, which is empty if the member is leaving.
 pub(crate) fn check(
     group: &StreamsGroup,
     config: &GroupConfig,
@@ -42,7 +43,8 @@ pub(crate) fn check(
     beat.topology.iter().try_for_each(validate).map_err(invalid)?;
     let new = group.new_topology(beat);
     if new.is_some() && !group.is_empty() && group.topology.is_some() {
-        let text = "The topology differs from that of the group's members. Stop all of them first.";
+        let text = "The topology differs from the one that the group's members are running. Stop all members before \
+             changing the topology.";
         return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
     }
     let known =
@@ -50,7 +52,7 @@ pub(crate) fn check(
     let layout = match (known, new.or(group.topology.as_ref())) {
         (Some(layout), _) => layout.clone(),
         (None, Some(topology)) => Arc::new(Layout::of(topology, topics).map_err(invalid)?),
-        // The record was damaged. The member brings the topology when it joins again.
+        // The topology record was corrupt. The member resends the topology when it rejoins.
         (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
     };
     for (_, task) in beat.owned.iter().flatten().filter(|_| layout.obstacle.is_none()) {
@@ -79,19 +81,21 @@ fn check_member(
             return Err(Refused::new(GroupError::UnknownMemberId, text));
         }
         if most <= group.members.len() {
-            let text = format!("Group {id} has {most} members, which is group.streams.max.size.");
+            let text = format!(
+                "Streams group {id} has reached its maximum of {most} members (group.streams.max.size)."
+            );
             return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
         }
     }
     let fits = group.currents.get(member).is_some_and(|it| {
-        // The answer that has brought the last epoch may be lost.
+        // The response that carried the latest epoch may have been lost.
         let has_no_more = |owned: &Tasks| owned.iter().all(|task| it.assigned.contains_key(task));
         beat.epoch == it.epoch
             || (beat.epoch == it.previous && beat.owned.as_ref().is_some_and(has_no_more))
     });
     if 0 < beat.epoch.0 && !fits {
         let text = format!(
-            "Member {member} does not have epoch {}, and must give up its tasks and join again.",
+            "Member {member} sent the invalid member epoch {}. It must abandon all its tasks and rejoin.",
             beat.epoch
         );
         return Err(Refused::new(GroupError::FencedMemberEpoch, text));
@@ -100,7 +104,7 @@ fn check_member(
 }
 
 impl StreamsGroup {
-    /// The heartbeat's topology, if it is neither the group's nor older.
+    /// The heartbeat's topology, if it differs from the group's topology and is not older.
     fn new_topology<'a>(&self, beat: &'a StreamsHeartbeat) -> Option<&'a Topology> {
         let is_new = |new: &&Topology| {
             self.topology.as_ref().is_none_or(|old| old.epoch <= new.epoch && !are_same(old, new))
@@ -108,7 +112,7 @@ impl StreamsGroup {
         beat.topology.as_ref().filter(is_new)
     }
 
-    /// Restarts a member's session, and the time that it has to give up tasks.
+    /// Restarts a member's session timer and, if it is revoking tasks, its rebalance timer.
     pub(crate) fn watch(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         let Some(member) = self.members.get(id) else { return };
         fx.start_session(now, &self.id, id, fx.config.streams_of(&self.id).times.session_timeout);
@@ -122,7 +126,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether the member has tasks to give up, and has had since this epoch.
+    /// Whether the member is still revoking tasks in this epoch.
     pub(crate) fn is_revoking(&self, id: &MemberId, epoch: Epoch) -> bool {
         self.currents
             .get(id)
@@ -154,7 +158,7 @@ impl StreamsGroup {
         });
         let shutdown = self.shut_down_by.as_ref().map(|member| {
             let text = format!(
-                "Member {member} has met a fatal error, and asks the whole application to stop."
+                "Member {member} encountered a fatal error and requested a shutdown of the entire application."
             );
             (StreamsStatus::ShutdownApplication, text)
         });
@@ -196,7 +200,7 @@ impl Edit<'_> {
         let step = self.group.step(id, beat.owned.as_ref());
         let knows = self.group.currents.get(id).is_some_and(|old| {
             let tasks = || step.as_ref().unwrap_or(old).assigned.keys();
-            // After a lost answer the client has the epoch before, or says that it has other tasks.
+            // After a lost response, the client sends its previous epoch or reports different tasks.
             beat.epoch == old.epoch
                 && old.assigned.keys().eq(tasks())
                 && beat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
@@ -208,8 +212,13 @@ impl Edit<'_> {
             fx.start_session(now, &self.group.id, id, settings.times.session_timeout);
         }
         let (endpoints_epoch, endpoints) = self.group.endpoints(&*topics.now);
-        let current = self.group.currents.get(id).expect("a new member makes a step");
-        // The client waits two intervals for missing source topics, so these are not shortened.
+        let current = self
+            .group
+            .currents
+            .get(id)
+            .expect("reconciliation always gives a new member a current assignment");
+        // The client waits two heartbeat intervals for missing source topics, so the interval is not shortened in that
+        // case.
         let waits = layout.obstacle.is_none()
             && (delay.is_some() || current.progress == Progress::Unreleased);
         StreamsAssignment {
@@ -229,7 +238,7 @@ impl Edit<'_> {
         }
     }
 
-    /// Removes a member that has left, is silent, or is late.
+    /// Removes a member that has left, or whose session timeout or rebalance timeout has expired.
     pub(crate) fn remove(&mut self, fx: &mut Effects, id: &MemberId) {
         self.set(Change::Current(id.clone(), None));
         self.set(Change::Target(id.clone(), None));
@@ -247,7 +256,7 @@ impl Edit<'_> {
         })));
     }
 
-    /// Returns whether anything has changed.
+    /// Stores the member's metadata and returns whether it changed.
     fn update_member(&mut self, beat: &StreamsHeartbeat) -> bool {
         let known = self.group.members.get(&beat.member);
         let first = || Member { instance_id: None, rack_id: None, ..Member::default() };
@@ -270,7 +279,7 @@ impl Edit<'_> {
         has_changed
     }
 
-    /// Raises the group's epoch if any input of the assignor has changed.
+    /// Bumps the group epoch if any input to the assignor has changed.
     fn update_epoch(
         &mut self,
         fx: &mut Effects,
@@ -294,7 +303,7 @@ impl Edit<'_> {
         }
     }
 
-    /// Computes the target if it is behind the group; returns the setting that delays it.
+    /// Recomputes the target assignment if it is stale. If a setting delays the computation, returns its name.
     fn assign(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! Kafka's six records of a streams group.
+//! Kafka's six streams group record types.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
@@ -68,7 +68,8 @@ fn write_held(held: &Held) -> [Vec<current::TaskIds>; 3] {
     })
 }
 
-/// Reads a record whose id is [`METADATA`] or from [`MEMBER`] to [`TOPOLOGY`]; `key` is after the id.
+/// Decodes a record whose id is [`METADATA`] or between [`MEMBER`] and [`TOPOLOGY`]. `key` must be positioned after the
+/// id.
 pub(crate) fn read(
     id: i16,
     key: &mut Reader,
@@ -102,7 +103,7 @@ fn read_current(it: CurrentValue) -> Current {
         let mut held = Held::new();
         for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
             for ids in list {
-                // Records of Kafka 4.1 have no epochs.
+                // Records written by Kafka 4.1 have no assignment epochs.
                 let mut epochs = ids.assignment_epochs.into_iter().flatten().map(Epoch);
                 let since = |task: (TaskRole, Task)| (task, epochs.next().unwrap_or(epoch));
                 held.extend(role.of(&ids.subtopology_id, &ids.partitions).map(since));
@@ -113,7 +114,7 @@ fn read_current(it: CurrentValue) -> Current {
     Current {
         epoch,
         previous: Epoch(it.previous_member_epoch),
-        // A state of a later Kafka is decided again.
+        // Treat a state from a newer Kafka version as unreleased, so that the member is reconciled again.
         progress: match it.state {
             1 => Progress::Stable,
             2 => Progress::Unrevoked,

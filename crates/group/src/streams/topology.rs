@@ -1,7 +1,7 @@
-//! What a topology comes to on the topics that exist: the partitions of its internal topics, and its tasks.
+//! Resolves a topology against the existing topics, deriving its tasks and the partition counts of its internal topics.
 //!
-//! A repartition topic has as many partitions as the subtopology that writes it has tasks, unless the application has fixed
-//! the number, or it is joined with other topics. A changelog has one partition for each task.
+//! A repartition topic has one partition per task of the subtopology that writes to it, unless the application fixes
+//! the count or the topic is co-partitioned with other topics. A changelog topic has one partition per task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,22 +13,22 @@ use crate::generated::streams_group_topology_value::{CopartitionGroup, Subtopolo
 use crate::names::Topic;
 use crate::topics::{KnownTopics, Topics};
 
-/// Limits of one group, which bound the time of a heartbeat. Kafka has none.
+/// Per-group limits that bound the cost of a heartbeat. Kafka has no such limits.
 const SUBTOPOLOGIES_MAX: usize = 2_000;
 const TASKS_MAX: i64 = 200_000;
 
 type Counts = BTreeMap<Str, i32>;
 
-/// A topology on one version of the topics.
+/// A topology resolved against one version of the topic metadata.
 #[derive(Debug, Default)]
 pub(crate) struct Layout {
     pub(super) version: u64,
-    /// Hash of the topics that it needs.
+    /// The metadata hash of the topics that the topology requires.
     pub(super) hash: i64,
-    /// Why it cannot run. It has no tasks then.
+    /// The reason the topology cannot run. If set, there are no tasks.
     pub(super) obstacle: Option<(StreamsStatus, String)>,
     pub(super) missing: Vec<TopicInfo>,
-    /// For each subtopology the number of its tasks, and whether they have state.
+    /// Each subtopology's task count, and whether it is stateful.
     pub(super) tasks: BTreeMap<Str, (i32, bool)>,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn are_same(one: &Topology, other: &Topology) -> bool {
     one.epoch == other.epoch && by_id(one) == by_id(other)
 }
 
-/// Checks what does not depend on the topics.
+/// Performs the checks that do not depend on topic metadata.
 pub(super) fn validate(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
     if topology.epoch < 0 {
@@ -72,13 +72,13 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
             ));
         }
         let mistake = if !ids.insert(id) {
-            "is there twice"
+            "is defined more than once"
         } else if inputs(part).next().is_none() {
             "has no source topic"
         } else if internal(part).any(|topic| topic.partitions < 0) {
-            "has a topic with a negative number of partitions"
+            "has a topic with a negative partition count"
         } else if part.copartition_groups.iter().any(|group| joined(part, group).is_none()) {
-            "joins a topic that it does not read"
+            "has a copartition group that refers to a topic that it does not read"
         } else {
             continue;
         };
@@ -87,7 +87,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
     Ok(())
 }
 
-/// The source topics and the repartition topics of a join.
+/// The source topics and repartition topics of a copartition group.
 fn joined<'a>(
     part: &'a Subtopology,
     group: &CopartitionGroup,
@@ -100,8 +100,10 @@ fn joined<'a>(
 }
 
 impl Layout {
+    /// Resolves a topology against the current topic metadata.
+    ///
     /// # Errors
-    /// The topology cannot run, whatever topics are made.
+    /// Fails if the topology can never run, regardless of which topics are created.
     pub(super) fn of(topology: &Topology, known: &mut KnownTopics) -> Result<Self, String> {
         let parts = &topology.subtopologies;
         let needed = parts.iter().flat_map(|it| inputs(it).chain(internal(it).map(|it| &it.name)));
@@ -127,7 +129,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Fails if numbers of partitions contradict each other.
+    /// Derives the task counts and the missing internal topics. Fails if partition counts are inconsistent.
     fn fit(
         &mut self,
         parts: &[Subtopology],
@@ -174,7 +176,7 @@ impl Layout {
     }
 }
 
-/// Has a count for every repartition topic that is read.
+/// Computes the partition count of every repartition source topic.
 fn repartition_counts(parts: &[Subtopology], topics: &dyn Topics) -> Result<Counts, String> {
     let read = || parts.iter().flat_map(|it| &it.repartition_source_topics);
     let fixed = read().filter(|it| it.partitions != 0);
@@ -199,12 +201,13 @@ fn repartition_counts(parts: &[Subtopology], topics: &dyn Topics) -> Result<Coun
     match read().find(|it| !counts.contains_key(&it.name)) {
         None => Ok(counts),
         Some(TopicInfo { name, .. }) => Err(format!(
-            "Repartition topic {name} has no number of partitions: it is never written, or only in a loop."
+            "Failed to compute the partition count of repartition topic {name}: it is never written to, or only \
+             within a cycle."
         )),
     }
 }
 
-/// Gives the repartition topics of a join the partitions of its other topics.
+/// Sets the partition count of a copartition group's repartition topics to that of its other topics.
 fn copartition(
     (sources, repartitions): &(Vec<&Str>, Vec<&TopicInfo>),
     topics: &dyn Topics,
@@ -230,7 +233,7 @@ fn copartition(
     Ok(())
 }
 
-/// The first three names, and how many more there are.
+/// Formats the first three names, followed by the number of remaining names.
 fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a Str>) -> String {
     let more = names.len().saturating_sub(3);
     let first = Vec::from_iter(names.take(3).map(Str::as_str)).join(", ");

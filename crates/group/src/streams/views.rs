@@ -1,4 +1,4 @@
-//! What clients read of a streams group: its description, its endpoints, and whether a member may commit.
+//! Read-only queries on a streams group: its description, its endpoints, and offset commit and fetch validation.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl StreamsGroup {
         }
     }
 
-    /// The endpoints with their epoch, which is 0 if there are none.
+    /// Returns the endpoints and their epoch, which is 0 if there are no endpoints.
     pub(super) fn endpoints(&mut self, topics: &dyn Topics) -> (i32, Arc<Endpoints>) {
         if let Some(known) = &self.endpoints {
             return known.clone();
@@ -112,7 +112,7 @@ impl StreamsGroup {
         if !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
-        // An older epoch is valid for tasks that the member has had since then.
+        // An older epoch is valid for tasks that the member has owned since that epoch.
         let has_had_all = || {
             commit.topics.iter().all(|topic| {
                 let Some(part) = self.reader_of(&topic.topic) else { return false };
@@ -139,7 +139,7 @@ impl StreamsGroup {
         })
     }
 
-    /// Whether a member may read offsets; requests without a member id always may.
+    /// Validates an offset fetch. Requests without a member id and epoch are always allowed.
     pub(crate) fn check_fetch(
         &self,
         member: Option<&MemberId>,

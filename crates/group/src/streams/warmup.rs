@@ -1,6 +1,7 @@
-//! Warm-up tasks: a task with state stays with its member until the one that it moves to has caught up.
+//! Warm-up tasks: a stateful task stays with its current owner until the new owner has caught up.
 //!
-//! That takes members that tell how far their copies are, as Kafka Streams does since 4.4. What they tell is not stored.
+//! This requires members that report their task offsets, as Kafka Streams does since 4.4. The reported offsets are not
+//! persisted.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::config::StreamsSettings;
 use crate::names::MemberId;
 
 impl StreamsGroup {
-    /// Takes what has changed of a member's offsets; those of tasks that the topology lacks are left out.
+    /// Merges the offsets that a member reported, ignoring tasks that are not in the topology.
     pub(super) fn note_offsets(&mut self, id: &MemberId, told: &TaskOffsets, layout: &Layout) {
         let own = |all: &BTreeMap<Task, i64>| {
             let known = all.iter().filter_map(|(task, offset)| {
@@ -34,7 +35,7 @@ impl StreamsGroup {
         self.offsets.get(id).and_then(lag).is_some_and(|lag| lag <= settings.recovery_lag)
     }
 
-    /// Whether the member is ready to take over a task, and no new target is on its way.
+    /// Whether the member is ready to take over a task, and no new target assignment is pending.
     pub(super) fn has_caught_up(&self, id: &MemberId, settings: &StreamsSettings) -> bool {
         let mut warming =
             self.targets.get(id).into_iter().flatten().filter(|it| it.0 == TaskRole::Warmup);
@@ -42,8 +43,8 @@ impl StreamsGroup {
             && warming.any(|(_, task)| self.is_warm(id, task, settings))
     }
 
-    /// Leaves tasks where they are that `targets` moves to a process without their state. Only so many of them are warmed
-    /// up at a time, first those that already are.
+    /// Keeps tasks with their current owners if `targets` would move them to a process without their state. The number
+    /// of concurrent warm-up tasks is limited; tasks that are already warming up take priority.
     pub(super) fn hold_back(
         &self,
         targets: &mut BTreeMap<MemberId, Tasks>,

@@ -1,6 +1,6 @@
-//! Members that join, leave, die and change their subscriptions, against one shard that restarts
-//! from its log, compacted or not. At no time do two members own the same partition, as far as they
-//! were told and have not given it up; and once changes stop, each partition has exactly one owner.
+//! Members join, leave, crash and change their subscriptions, against one shard that restarts from its log, with or
+//! without compaction. Two members never own the same partition at once (a member owns a partition from receiving its
+//! assignment until revoking it), and once the changes stop, each partition has exactly one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Client {
     epoch: Option<Epoch>,
     topics: BTreeSet<u64>,
     changed: bool,
-    /// Partitions that it consumes; those not in `told` it still has to give up.
+    /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
     told: Owned,
     heard_at: u64,
@@ -151,7 +151,7 @@ impl World {
                 self.drive();
             }
             self.now = to;
-            // A client that was silent for a session timeout knows that it owns nothing any more.
+            // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
             for client in &mut self.clients {
                 if !client.alive && SESSION_MILLIS <= self.now - client.heard_at {
                     client.owned.clear();
@@ -180,7 +180,7 @@ impl World {
 
     fn beat(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        // Revoked partitions are given up before the next heartbeat reports it.
+        // The client revokes partitions before the next heartbeat acknowledges the revocation.
         client.owned = client.owned.intersection(&client.told).copied().collect();
         let joining = client.epoch.is_none();
         let whole = joining || client.unsure || client.changed;
@@ -251,7 +251,7 @@ impl World {
                 client.told.clear();
                 client.epoch = None;
             }
-            // The session of the previous member with this static id has not ended.
+            // The session of the previous member with this instance id has not expired yet.
             Err(GroupError::UnreleasedInstanceId | GroupError::FencedInstanceId) => {
                 client.alive = false;
             }
@@ -264,7 +264,7 @@ impl World {
         for client in &self.clients {
             for partition in &client.owned {
                 if let Some(other) = owners.insert(*partition, &client.member) {
-                    panic!("{partition:?} is with {other} and {}", client.member);
+                    panic!("{partition:?} is owned by both {other} and {}", client.member);
                 }
             }
         }
@@ -299,7 +299,7 @@ impl World {
             0..=3 if !alive => self.start(number),
             4 if alive => self.leave(number),
             5 if alive => {
-                // The process is killed: its member keeps the partitions until the session ends.
+                // The process is killed: its member keeps the partitions until the session expires.
                 self.clients[number].alive = false;
             }
             6 if alive => {
@@ -341,14 +341,14 @@ impl World {
             .collect();
         let mut owned = Owned::new();
         for client in self.clients.iter().filter(|client| client.alive) {
-            assert_eq!(client.owned, client.told, "{} is done", client.member);
+            assert_eq!(client.owned, client.told, "{} has not finished reconciling", client.member);
             owned.extend(&client.owned);
         }
         let all = self.cluster.topics.iter().zip(1..).filter(|(_, number)| wanted.contains(number));
         let all: Owned = all
             .flat_map(|(topic, _)| (0..topic.2).map(|index| (topic.1, PartitionIndex(index))))
             .collect();
-        assert!(owned == all, "{} of {} are owned", owned.len(), all.len());
+        assert!(owned == all, "only {} of {} partitions are owned", owned.len(), all.len());
         self.check();
     }
 }

@@ -1,4 +1,4 @@
-//! Consumer groups in scripts: reads topics and heartbeats, and shows responses as text.
+//! Script support for consumer groups: parses topics and heartbeats, and formats responses as text.
 
 use std::sync::Arc;
 
@@ -24,12 +24,12 @@ use crate::show::value;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cluster {
     pub(crate) version: u64,
-    /// Name, id, partitions, rack of all.
+    /// Each topic's name, id, partition count and the rack of all its replicas.
     pub(crate) topics: Vec<(Topic, TopicId, u32, Option<String>)>,
 }
 
 impl Cluster {
-    /// `topics t:3 u:2@rack v=7`
+    /// Parses a line like `topics t:3 u:2@rack v=7`.
     pub(crate) fn read(line: &Line) -> Arc<Self> {
         let mut cluster = Self { version: 1, topics: Vec::new() };
         cluster.version = u64::try_from(line.number("v", 1)).unwrap();
@@ -75,7 +75,7 @@ impl Topics for Cluster {
     }
 }
 
-/// A heartbeat; `sees=t,u` names the only topics that the member may see.
+/// Parses a heartbeat request. `sees=t,u` restricts the topics that the member is authorized to see.
 pub(crate) fn request(line: &Line) -> Request {
     let beat = Box::new(beat(line));
     let Some(topics) = line.get("sees") else { return Request::ConsumerGroupHeartbeat(beat) };
@@ -84,7 +84,7 @@ pub(crate) fn request(line: &Line) -> Request {
     Request::LimitedConsumerGroupHeartbeat(beat, view)
 }
 
-/// `beat g m epoch=0 topics=t,u regex= owned=1-0,1-1 instance= rack= rebalance= assignor=`
+/// Parses a line like `beat g m epoch=0 topics=t,u regex= owned=1-0,1-1 instance= rack= rebalance= assignor=`.
 pub(crate) fn beat(line: &Line) -> ConsumerGroupHeartbeat {
     let beat = match line.number("epoch", 0) {
         0 => Beat::Join,
@@ -175,7 +175,7 @@ pub(crate) fn show_group(
     out
 }
 
-/// Shows one record, decoded with the generated types and not with the coordinator's code.
+/// Formats a record. Decodes it with the generated types, independently of the coordinator's code.
 pub(crate) fn show_record(id: i16, key: &mut Reader, record: &Record) -> String {
     let text = |body: Option<String>| body.unwrap_or_else(|| "gone".to_owned());
     let topics = |topics: &[(Uuid, Vec<i32>)]| -> String {

@@ -1,4 +1,4 @@
-//! A shard with a log in memory whose appends are committed at once, or fail; for share and streams groups.
+//! A test harness for share and streams groups: a shard with an in-memory log whose appends commit immediately or fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ottla_group::{
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 
-/// Topics with their numbers of partitions, which only grow.
+/// Topics with their partition counts, which only grow.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts(pub(crate) BTreeMap<String, u32>);
 
@@ -48,7 +48,7 @@ pub(crate) struct Driven {
 }
 
 impl Driven {
-    /// With the topic `t`, of two partitions.
+    /// Creates a harness with one topic, `t`, which has two partitions.
     pub(crate) fn new(config: GroupConfig) -> Self {
         let now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1) };
         let (shard, topics) =
@@ -56,7 +56,7 @@ impl Driven {
         Self { shard, log: Vec::new(), now, fails: false, config, topics }.successor()
     }
 
-    /// Another coordinator, which has read the log.
+    /// Returns a new coordinator that has replayed this one's log.
     pub(crate) fn successor(&self) -> Self {
         let (config, topics, log) = (self.config.clone(), self.topics.clone(), self.log.clone());
         let mut shard = GroupShard::new(config.clone());
@@ -80,7 +80,7 @@ impl Driven {
 
     pub(crate) fn handle(&mut self, request: Request) -> Response {
         self.shard.handle(self.now, request, Token(1));
-        self.run().expect("an answer")
+        self.run().expect("the request should get a response")
     }
 
     fn run(&mut self) -> Option<Response> {

@@ -25,7 +25,7 @@ fn records_are_kafkas() {
         include_str!("../golden/records.txt").lines().filter(|line| !line.starts_with('#'));
     let log = script::log_of(SCRIPT);
     assert_eq!(log.len(), kafkas.clone().count());
-    // In the order of the script.
+    // The record names, in script order.
     let names = [
         "offset",
         "offset-expiring",

@@ -1,11 +1,11 @@
-//! Tests of the coordinator through its public interface. The scripts in `testdata/` contain their
-//! expected output: a line without indentation is a command, the indented lines below are its
-//! results. `UPDATE_EXPECT=1` rewrites them.
+//! Tests of the coordinator through its public API. The scripts in `testdata/` contain their expected output: an
+//! unindented line is a command, and the indented lines below it are its results. `UPDATE_EXPECT=1` rewrites the
+//! expected output.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "a test may panic, and the lints see only functions marked as tests"
+    reason = "tests may panic, and the lints exempt only functions marked as tests"
 )]
 
 mod churn;

@@ -1,7 +1,6 @@
-//! Members of both protocols that join, leave, die and restart with the other protocol, under each
-//! migration policy, against one shard that restarts from its log. At no time do two members own
-//! the same partition, no member is refused that the policy allows, and after a session timeout
-//! without changes each partition has exactly one owner.
+//! Members of both protocols join, leave, crash and restart with the other protocol, under each migration policy,
+//! against one shard that restarts from its log. Two members never own the same partition at once, no member that the
+//! policy allows is rejected, and after a session timeout without changes each partition has exactly one owner.
 
 mod client;
 mod wire;
@@ -21,18 +20,18 @@ use crate::consumer::{Cluster, id};
 const TOPIC: &str = "t";
 const SESSION_MILLIS: u64 = 45_000;
 const BEAT_MILLIS: u64 = 3_000;
-/// The session timeout after which a dead member is removed, a second one if it died while its join
-/// was parked, and time for the other members to learn of it.
+/// The time for the group to settle: one session timeout to remove a dead member, a second in case it died while its
+/// join was parked, and time for the other members to notice.
 const QUIET_MILLIS: u64 = 2 * SESSION_MILLIS + 10 * BEAT_MILLIS;
 
 type Owned = BTreeSet<u32>;
 
-/// Protocol of a client.
+/// The rebalance protocol that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Speech {
-    /// Classic; gives up all partitions before it joins again.
+    /// Classic protocol; revokes all partitions before it rejoins.
     Eager,
-    /// Classic; gives up only revoked partitions.
+    /// Classic protocol; revokes only the partitions that are reassigned.
     Cooperative,
     Consumer,
 }
@@ -43,20 +42,20 @@ struct Client {
     speech: Speech,
     member: MemberId,
     instance: Option<String>,
-    /// Generation or member epoch; none before it has joined.
+    /// The generation or member epoch; `None` until the client has joined.
     epoch: Option<i32>,
-    /// The request that has no response yet.
+    /// The client's in-flight request.
     waits: Option<Token>,
-    /// Partitions that it consumes; those not in `told` it still has to give up.
+    /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
     told: Owned,
-    /// When its session last restarted, as far as it knows.
+    /// When the client last saw its session renewed.
     heard_at: u64,
-    /// When it last got an assignment.
+    /// The step at which the client last received an assignment.
     told_at: u64,
     /// Whether the last response was lost.
     unsure: bool,
-    /// Whether the group's leader may not know all partitions yet.
+    /// Whether the client must rejoin because the group leader may not know all partitions yet.
     stale: bool,
 }
 
@@ -67,18 +66,17 @@ struct World {
     cluster: Arc<Cluster>,
     log: Vec<LoggedRecord>,
     clients: Vec<Client>,
-    /// The client that waits for each request.
+    /// The client that sent each in-flight request.
     asked: BTreeMap<Token, usize>,
     now: u64,
     tokens: u64,
     members: u64,
     random: u64,
     fail_next: bool,
-    /// Whether responses are no longer lost.
+    /// Whether response loss is turned off.
     quiet: bool,
     kind: Option<GroupKind>,
-    /// Number of inputs to the shard; `changed_at` is its value when the group last changed its
-    /// kind.
+    /// The number of inputs to the shard so far; `changed_at` is its value when the group last changed its type.
     steps: u64,
     changed_at: u64,
     seen: Seen,
@@ -149,8 +147,7 @@ impl World {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
-    /// Starts a new coordinator from the log, which may have been compacted. Waiting requests are
-    /// lost.
+    /// Starts a new coordinator from the log, which may have been compacted. In-flight requests are lost.
     fn restart(&mut self, compacted: bool) {
         if compacted {
             let keys: Vec<Bytes> = self.log.iter().map(|r| r.key.clone().unwrap()).collect();
@@ -185,11 +182,10 @@ impl World {
         self.drive();
     }
 
-    /// Handles all outputs of the shard. A response may cause the client's next request, which is
-    /// handled last.
+    /// Handles all shard outputs. Responses are delivered last, because they may trigger the client's next request.
     fn drive(&mut self) {
         self.steps += 1;
-        // A client that was silent for a session timeout knows that it owns nothing any more.
+        // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
         for client in &mut self.clients {
             if !client.alive && SESSION_MILLIS <= self.now - client.heard_at {
                 client.owned.clear();
@@ -218,7 +214,7 @@ impl World {
         self.note_kind();
         for (token, response) in answers {
             let Some(number) = self.asked.remove(&token) else { continue };
-            // The client's process may have ended or restarted meanwhile.
+            // The client process may have exited or restarted in the meantime.
             if self.clients[number].waits == Some(token) {
                 self.clients[number].waits = None;
                 self.answered(number, response);
@@ -226,7 +222,7 @@ impl World {
         }
     }
 
-    /// Checks that a group with members changes its kind only in the directions of the policy.
+    /// Counts the upgrades and downgrades of a non-empty group, so that tests can check them against the policy.
     fn note_kind(&mut self) {
         let request = Request::ListGroups(ListGroups::default());
         let now = self.now();
@@ -270,16 +266,18 @@ impl World {
     }
     fn check(&self) {
         let mut owners: BTreeMap<u32, &Client> = BTreeMap::new();
-        // As in Kafka, a group that changes its kind assumes that its classic members own their
-        // targets. A member that owns more learns of it with its next request, so it is ignored
-        // until then.
+        // As in Kafka, a migrating group assumes that its classic members own their target assignments. A member that
+        // owns more finds out with its next request, so it is ignored until then.
         let told = |client: &&Client| {
             client.speech == Speech::Consumer || self.changed_at < client.told_at
         };
         for client in self.clients.iter().filter(told) {
             for partition in &client.owned {
                 if let Some(other) = owners.insert(*partition, client) {
-                    panic!("seed {}: {partition} is with {other:?} and {client:?}", self.seed);
+                    panic!(
+                        "seed {}: {partition} is owned by both {other:?} and {client:?}",
+                        self.seed
+                    );
                 }
             }
         }
@@ -294,10 +292,10 @@ impl World {
                 self.start(number, speeches[usize::try_from(at).unwrap()]);
             }
             4..=5 if alive => self.leave(number),
-            // The process is killed: its member keeps the partitions until the session ends.
+            // The process is killed: its member keeps the partitions until the session expires.
             6 if alive => self.clients[number].alive = false,
-            // As in Kafka, a new coordinator does not know that a group was about to rebalance because
-            // its last consumer had left.
+            // As in Kafka, a new coordinator does not know that a group was about to rebalance because its last
+            // consumer protocol member had left.
             7 if self.kind != Some(GroupKind::Classic) || self.has_settled() => {
                 let compacted = self.draw(2) == 0;
                 self.restart(compacted);
@@ -320,12 +318,12 @@ impl World {
         }
     }
 
-    /// Whether any client got an assignment since the group changed its kind.
+    /// Whether any client has received an assignment since the group changed its type.
     fn has_settled(&self) -> bool {
         self.changed_at == 0 || self.clients.iter().any(|client| self.changed_at < client.told_at)
     }
 
-    /// Checks that each partition has one owner, if there are clients.
+    /// Checks that each partition has exactly one owner, if any client is alive.
     fn check_settled(&self) {
         let alive: Vec<&Client> = self.clients.iter().filter(|client| client.alive).collect();
         let owned: Owned = alive.iter().flat_map(|client| client.owned.clone()).collect();
@@ -333,7 +331,7 @@ impl World {
         let all = self.cluster.topics[0].2;
         assert!(
             alive.is_empty() || owned == (0..all).collect(),
-            "seed {}: {owned:?} of {all}: {alive:?}",
+            "seed {}: only {owned:?} of {all} partitions are owned: {alive:?}",
             self.seed
         );
     }
@@ -349,7 +347,7 @@ fn churn(seed: u64, policy: MigrationPolicy, speeches: &[Speech]) -> Seen {
     world.seen
 }
 
-/// Runs some seeds with a policy; returns the events of all runs.
+/// Runs several seeds with a policy and returns the total event counts.
 fn many(policy: MigrationPolicy, speeches: &[Speech]) -> Seen {
     let mut all = Seen::default();
     for seed in 1..60 {

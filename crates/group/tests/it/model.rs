@@ -1,6 +1,6 @@
-//! Random clients against one shard, with appends that fail or are late. Every request is answered
-//! exactly once; a generation has one leader; a member that syncs gets what the leader assigned to
-//! it in that generation; and replaying the log gives the same state.
+//! Random clients against one shard, with appends that fail or commit late. Checks that every request gets exactly one
+//! response, that each generation has one leader, that a syncing member receives what the leader assigned to it in that
+//! generation, and that replaying the log yields the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,7 +85,7 @@ struct World {
     leaders: BTreeMap<(usize, Generation), MemberId>,
     hold: bool,
     fail_next: bool,
-    /// Whether a response timed out although its records are in the log, so that the log is ahead.
+    /// Whether a request timed out although its records are in the log, leaving the log ahead of the shard's state.
     late: bool,
     offsets: i64,
     trace: Vec<String>,
@@ -285,7 +285,10 @@ impl World {
             self.trace.push(format!("{output:?}"));
             match output {
                 Output::Reply { token, response } => {
-                    let client = self.asked.remove(&token).expect("answered once");
+                    let client = self
+                        .asked
+                        .remove(&token)
+                        .expect("each request should get only one response");
                     self.answered(client, response);
                 }
                 Output::Append { id, .. } if std::mem::take(&mut self.fail_next) => {
@@ -294,7 +297,7 @@ impl World {
                 Output::Append { id, records, .. } => {
                     for record in records {
                         for group in 0..GROUPS {
-                            // A group that is created again starts with the first generation.
+                            // A recreated group starts again from the first generation.
                             let key = [b"\0\x02\0\x02", name(group).as_bytes()].concat();
                             if record.value.is_none() && record.key == key {
                                 self.leaders.retain(|(of, _), _| *of != group);
@@ -322,7 +325,8 @@ impl World {
                 self.late |= joined.error == Some(GroupError::CoordinatorNotAvailable);
                 match joined.error {
                     None => {
-                        let generation = joined.generation.expect("a generation");
+                        let generation =
+                            joined.generation.expect("a successful join should have a generation");
                         if !joined.leader.is_empty() && !joined.skip_assignment {
                             self.one_leader(client, generation, joined.leader.clone());
                         }
@@ -345,7 +349,9 @@ impl World {
             (Some(client), Response::SyncGroup(synced)) => {
                 self.late |= synced.error == Some(GroupError::CoordinatorNotAvailable);
                 if synced.error.is_none() && self.has_roster_in(client) {
-                    let generation = self.clients[client].generation.expect("it has joined");
+                    let generation = self.clients[client]
+                        .generation
+                        .expect("a synced client should have a generation");
                     assert_eq!(synced.assignment, format!("@{generation}"));
                 }
             }
@@ -353,8 +359,8 @@ impl World {
         }
     }
 
-    /// Whether the leader of a client's generation still has its list of members, or has used it.
-    /// False if the leader lost its state before it could assign.
+    /// Whether the client's group is stable and the leader gave the client an assignment. False if the leader lost its
+    /// member list before it could assign.
     fn has_roster_in(&self, client: usize) -> bool {
         let Client { member, generation, .. } = &self.clients[client];
         let group = self.describe(group_of(client));
@@ -369,10 +375,12 @@ impl World {
     fn one_leader(&mut self, client: usize, generation: Generation, leader: MemberId) {
         let group = group_of(client);
         let known = self.leaders.entry((group, generation)).or_insert_with(|| leader.clone());
-        // A static leader that joins again gets a new id with the same prefix, and remains the
-        // leader.
+        // A static leader that rejoins gets a new id with the same prefix, and remains the leader.
         let prefix = |id: &MemberId| id.split('-').next().unwrap_or_default().to_owned();
-        assert!(*known == leader || prefix(known) == prefix(&leader), "{known} and {leader} lead");
+        assert!(
+            *known == leader || prefix(known) == prefix(&leader),
+            "both {known} and {leader} lead the same generation"
+        );
     }
 
     fn describe(&self, group: usize) -> DescribedGroup {
@@ -385,7 +393,7 @@ impl World {
         assert!(stats.timers <= stats.members + pending.min(64) + 2 * GROUPS + 2);
     }
 
-    /// Waits until all requests are answered.
+    /// Waits until every request has received a response.
     fn settle(&mut self) {
         self.fail_next = false;
         self.release();
@@ -393,7 +401,7 @@ impl World {
         self.wait(700_000);
         self.drive();
         let left: Vec<_> = self.asked.keys().collect();
-        assert!(left.is_empty(), "never answered: {left:?}");
+        assert!(left.is_empty(), "requests without a response: {left:?}");
     }
 }
 
@@ -414,7 +422,7 @@ fn fetch(shard: &mut GroupShard, now: Now, group: usize) -> Vec<OffsetFetchTopic
     shard.handle(now, Request::OffsetFetch(request), Token(0));
     match shard.poll_output() {
         Some(Output::Reply { response: Response::OffsetFetch(Ok(topics)), .. }) => topics,
-        other => panic!("no answer but {other:?}"),
+        other => panic!("expected an OffsetFetch response, got {other:?}"),
     }
 }
 
@@ -424,12 +432,12 @@ fn list(shard: &mut GroupShard, now: Now) -> BTreeSet<String> {
         Some(Output::Reply { response: Response::ListGroups(Ok(groups)), .. }) => {
             groups.into_iter().map(|listed| listed.group.to_string()).collect()
         }
-        other => panic!("no answer but {other:?}"),
+        other => panic!("expected a ListGroups response, got {other:?}"),
     }
 }
 
-/// Checks that replaying the log gives the shard's state: all offsets, and all groups except those
-/// in a rebalance, which is not in the log.
+/// Checks that replaying the log reproduces the shard's state: all offsets, and all groups except rebalancing ones,
+/// whose state is not in the log.
 fn check_replay(world: &mut World) {
     let now = world.now();
     let mut again = GroupShard::new(GroupConfig::default());
@@ -455,7 +463,7 @@ fn check_replay(world: &mut World) {
     }
 }
 
-/// Runs the same thousand cases every time; a failure prints the shortest script that causes it.
+/// A deterministic runner with 1,000 cases. A failure prints the shortest script that reproduces it.
 fn runner() -> TestRunner {
     let config = Config { cases: 1000, failure_persistence: None, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha))
@@ -480,7 +488,7 @@ fn random_clients_find_every_promise_kept() {
                 check_replay(world);
             }
             let [one, other] = worlds;
-            assert_eq!(one.trace, other.trace, "the same twice");
+            assert_eq!(one.trace, other.trace, "the same actions should produce the same outputs");
             Ok(())
         })
         .unwrap();
@@ -500,5 +508,5 @@ fn random_clients_do_get_assignments() {
         }
         completed += world.shard.stats().counters.completed_rebalances;
     }
-    assert!(100 < completed, "{completed} rebalances in 100 runs");
+    assert!(100 < completed, "only {completed} rebalances completed in 100 runs");
 }

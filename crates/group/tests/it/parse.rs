@@ -1,11 +1,11 @@
-//! Words of a script line: positional words and `key=value` pairs.
+//! Parses a script line into positional arguments and `key=value` pairs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_types::{Generation, PartitionIndex};
 
-/// The parts of a line.
+/// A parsed script line.
 pub(crate) struct Line {
     pub(crate) command: String,
     words: Vec<String>,
@@ -46,7 +46,7 @@ impl Line {
     }
 
     pub(crate) fn number(&self, key: &str, default: i64) -> i64 {
-        self.get(key).map_or(default, |text| text.parse().expect("a number"))
+        self.get(key).map_or(default, |text| text.parse().expect("the value should be a number"))
     }
 
     pub(crate) fn millis(&self, key: &str, default: u64) -> Duration {
@@ -55,7 +55,9 @@ impl Line {
     }
 
     pub(crate) fn generation(&self) -> Option<Generation> {
-        Generation::from_wire(i32::try_from(self.number("gen", -1)).expect("a generation"))
+        Generation::from_wire(
+            i32::try_from(self.number("gen", -1)).expect("the generation should fit in an i32"),
+        )
     }
 
     pub(crate) fn list(&self, key: &str) -> Vec<String> {
@@ -63,14 +65,14 @@ impl Line {
     }
 }
 
-/// `t-0` as topic and partition.
+/// Parses `t-0` into a topic and a partition.
 pub(crate) fn partition(text: &str) -> (&str, PartitionIndex) {
     let (topic, index) = text.rsplit_once('-').expect("topic-partition");
-    (topic, PartitionIndex(index.parse().expect("a partition")))
+    (topic, PartitionIndex(index.parse().expect("the partition should be a number")))
 }
 
-/// `c~1` is short for the id that the client `c` gets with the first random number of a script.
-/// `''` is the empty word.
+/// Expands abbreviations: `c~1` is the member id that client `c` gets from the script's first random number, and `''`
+/// is the empty string.
 pub(crate) fn expand(word: &str) -> String {
     let word = if word == "''" { "" } else { word };
     let mut out = String::new();
@@ -84,7 +86,7 @@ pub(crate) fn expand(word: &str) -> String {
     out + rest
 }
 
-/// The reverse of [`expand`].
+/// The inverse of [`expand`].
 pub(crate) fn shorten(text: &str) -> String {
     const MARK: &str = "-00000000-0000-4000-8000-";
     let mut out = String::new();

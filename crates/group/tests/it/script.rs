@@ -1,5 +1,5 @@
-//! Runs a script against one shard, in place of its log and its caller.
-#![allow(clippy::disallowed_methods, reason = "golden files are read and written")]
+//! Runs a script against one shard, standing in for its log and its caller.
+#![allow(clippy::disallowed_methods, reason = "the tests read and write golden files")]
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -21,16 +21,19 @@ use ottla_types::{
 use crate::parse::{Line, expand, partition, shorten};
 use crate::show;
 
-/// Runs the script `testdata/{name}.txt` and compares.
+/// Runs the script `testdata/{name}.txt` and compares the output with the file.
 pub(crate) fn check(name: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/{name}.txt"));
-    let expected = std::fs::read_to_string(&path).expect("the script is there");
+    let expected = std::fs::read_to_string(&path).expect("failed to read the script");
     let commands = expected.lines().filter(|line| !line.starts_with(' '));
     let got = run(&commands.collect::<Vec<_>>().join("\n"));
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, got).expect("the script can be written");
+        std::fs::write(&path, got).expect("failed to write the script");
     } else {
-        assert!(got == expected, "{name}: UPDATE_EXPECT=1 shows the difference; got\n{got}");
+        assert!(
+            got == expected,
+            "{name}: unexpected output; rerun with UPDATE_EXPECT=1 to see the diff. Got:\n{got}"
+        );
     }
 }
 
@@ -39,7 +42,7 @@ pub(crate) fn run(script: &str) -> String {
     play(script).out
 }
 
-/// The log that a script has written.
+/// Runs a script and returns the log that it wrote.
 pub(crate) fn log_of(script: &str) -> Vec<LoggedRecord> {
     play(script).log
 }
@@ -67,7 +70,7 @@ struct World {
     log: Vec<LoggedRecord>,
     tokens: u64,
     random: u64,
-    /// Keep the high watermark where it is.
+    /// Do not advance the high watermark.
     hold: bool,
     /// Do not poll outputs.
     wait: bool,
@@ -96,12 +99,13 @@ impl World {
     }
 
     fn now(&self) -> Now {
-        let wall = WallTime::from_millis(i64::try_from(self.now).expect("a time"));
+        let wall =
+            WallTime::from_millis(i64::try_from(self.now).expect("the time should fit in an i64"));
         Now { mono: MonoTime::from_millis(self.now), wall }
     }
 
     fn end(&self) -> Offset {
-        Offset(u64::try_from(self.log.len()).expect("a log"))
+        Offset(u64::try_from(self.log.len()).expect("the log length should fit in a u64"))
     }
 
     fn command(&mut self, line: &Line) {
@@ -110,7 +114,8 @@ impl World {
             "replay" => return self.replay(line),
             "marker" => {
                 let committed = line.word(1) == "commit";
-                let producer = ProducerId(line.word(0).parse().expect("a producer"));
+                let producer =
+                    ProducerId(line.word(0).parse().expect("the producer id should be a number"));
                 return self.shard.replay_marker(producer, committed);
             }
             "loading" => self.loaded = true,
@@ -121,7 +126,7 @@ impl World {
         }
         match line.command.as_str() {
             "load" | "loading" => {}
-            "at" => self.advance(line.word(0).parse().expect("a time")),
+            "at" => self.advance(line.word(0).parse().expect("the time should be a number")),
             "hold" => self.hold = true,
             "wait" => self.wait = true,
             "poll" => self.wait = false,
@@ -182,7 +187,7 @@ impl World {
     fn configure(&mut self, line: &Line) {
         let config = &mut self.config;
         let size = |key: &str, default: usize| {
-            line.get(key).map_or(default, |text| text.parse().expect("a size"))
+            line.get(key).map_or(default, |text| text.parse().expect("the size should be a number"))
         };
         config.group_size_max = size("size", config.group_size_max);
         config.consumer_group_size_max = size("consumers", config.consumer_group_size_max);
@@ -200,17 +205,19 @@ impl World {
             config.offsets_retention_check_interval = line.millis("check", 0);
         }
         if let Some(policy) = line.get("migration") {
-            config.consumer_migration = MigrationPolicy::named(policy).expect("a policy");
+            config.consumer_migration =
+                MigrationPolicy::named(policy).expect("unknown migration policy");
         }
         self.shard.set_config(config.clone());
     }
 
-    /// `replay KEY-HEX VALUE-HEX|-`, or `replay streams ID GROUP [MEMBER]` for a streams group (17) or its member (19).
+    /// Handles `replay KEY-HEX VALUE-HEX|-`, or `replay streams ID GROUP [MEMBER]` for a streams group (id 17) or one
+    /// of its members (id 19).
     fn replay(&mut self, line: &Line) {
         let (key, value) = match line.word(0) {
             "streams" => {
                 let mut key = BytesMut::new();
-                key.put_i16(line.word(1).parse().expect("a record id"));
+                key.put_i16(line.word(1).parse().expect("the record id should be a number"));
                 let group = line.word(2);
                 key.put_i16(i16::try_from(group.len()).expect("short"));
                 key.put_slice(group.as_bytes());
@@ -227,7 +234,9 @@ impl World {
             }
             key => (hex(key), (line.word(1) != "-").then(|| hex(line.word(1)))),
         };
-        let producer = line.get("producer").map(|text| ProducerId(text.parse().expect("an id")));
+        let producer = line
+            .get("producer")
+            .map(|text| ProducerId(text.parse().expect("the producer id should be a number")));
         let record =
             LoggedRecord { offset: self.end(), transaction_of: producer, key: Some(key), value };
         self.shard.replay(&record);
@@ -321,7 +330,7 @@ impl World {
             "delete" => Request::DeleteGroups(groups(line)),
             "beat" => crate::consumer::request(line),
             "describe-consumer" => Request::ConsumerGroupDescribe(groups(line)),
-            other => panic!("no command {other}"),
+            other => panic!("unknown command {other}"),
         };
         let now = self.now();
         self.shard.handle(now, request, token);
@@ -352,8 +361,8 @@ impl World {
     }
 }
 
-/// `range:t1+t2` has a subscription to t1 and t2, `range!x` the metadata `x`, and
-/// `range%t1+t2/t1-0+t1-1` a subscription as current consumers write it, with owned partitions.
+/// Parses a protocol. `range:t1+t2` subscribes to t1 and t2, `range!x` has the raw metadata `x`, and
+/// `range%t1+t2/t1-0+t1-1` is a subscription with owned partitions, as current consumers send it.
 fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
     if let Some((name, metadata)) = text.split_once('!') {
         return (name.into(), Bytes::copy_from_slice(metadata.as_bytes()));
@@ -419,13 +428,12 @@ fn leave(line: &Line) -> Request {
     Request::LeaveGroup(LeaveGroup { group: line.word(0).into(), members })
 }
 
-/// `commit g t-0:5 t-1:6@3:metadata member= gen= v= retention=`; `producer=` makes it
-/// transactional.
+/// Parses `commit g t-0:5 t-1:6@3:metadata member= gen= v= retention=`; `producer=` makes the commit transactional.
 fn commit(line: &Line) -> Request {
     let topic = |word: &String| {
         let mut parts = word.splitn(3, ':');
-        let (topic, partition) = partition(parts.next().expect("a partition"));
-        let offset = parts.next().expect("an offset");
+        let (topic, partition) = partition(parts.next().expect("missing partition"));
+        let offset = parts.next().expect("missing offset");
         let (offset, epoch) = offset.split_once('@').unwrap_or((offset, ""));
         let metadata = parts.next().unwrap_or("");
         OffsetCommitTopic {
@@ -433,7 +441,7 @@ fn commit(line: &Line) -> Request {
             topic_id: topic_id(line),
             partitions: vec![OffsetCommitPartition {
                 partition,
-                offset: CommittedOffset(offset.parse().expect("an offset")),
+                offset: CommittedOffset(offset.parse().expect("the offset should be a number")),
                 leader_epoch: epoch.parse().ok().map(LeaderEpoch),
                 metadata: metadata.into(),
             }],
@@ -451,14 +459,14 @@ fn commit(line: &Line) -> Request {
     match line.get("producer") {
         None => Request::OffsetCommit(commit),
         Some(id) => {
-            let id = ProducerId(id.parse().expect("a producer"));
+            let id = ProducerId(id.parse().expect("the producer id should be a number"));
             let producer = TransactionProducer { id, epoch: ProducerEpoch(0) };
             Request::TxnOffsetCommit(TxnOffsetCommit { commit, producer })
         }
     }
 }
 
-/// `fetch g *` for all topics.
+/// Parses a `fetch` command; `fetch g *` fetches all topics.
 fn fetch(line: &Line) -> Request {
     let topic = |word: &String| {
         let (topic, partitions) = topic_of_one(word);
@@ -482,7 +490,10 @@ fn topic_of_one(word: &str) -> (ottla_group::Topic, Vec<ottla_types::PartitionIn
 
 fn topic_id(line: &Line) -> TopicId {
     let number = line.number("id", 0);
-    TopicId(Uuid::from_parts(0, u64::try_from(number).expect("an id")))
+    TopicId(Uuid::from_parts(
+        0,
+        u64::try_from(number).expect("the topic id should not be negative"),
+    ))
 }
 
 fn groups(line: &Line) -> Vec<GroupId> {
@@ -494,15 +505,16 @@ fn failure(name: &str) -> AppendFailure {
         "unavailable" => AppendFailure::Unavailable,
         "not-leader" => AppendFailure::NotLeader,
         "too-large" => AppendFailure::TooLarge,
-        other => panic!("no failure {other}"),
+        other => panic!("unknown failure {other}"),
     }
 }
 
 fn hex(text: &str) -> Bytes {
     let digits: Vec<u32> =
-        text.chars().map(|digit| digit.to_digit(16).expect("a hex digit")).collect();
+        text.chars().map(|digit| digit.to_digit(16).expect("invalid hex digit")).collect();
     let byte = |pair: &[u32]| {
-        u8::try_from(pair.iter().fold(0, |byte, digit| byte * 16 + digit)).expect("a byte")
+        u8::try_from(pair.iter().fold(0, |byte, digit| byte * 16 + digit))
+            .expect("two hex digits should fit in a byte")
     };
     digits.chunks(2).map(byte).collect::<Vec<_>>().into()
 }

@@ -1,4 +1,4 @@
-//! Share groups: members and epochs, the work for share coordinators, failed appends, and replay.
+//! Share groups: members and epochs, share coordinator work, failed appends, and replay.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ fn coordinator() -> Driven {
 impl Driven {
     fn ask(&mut self, request: ShareRequest) -> Result<ShareResponse, GroupError> {
         let Response::Share(result) = self.handle(Request::Share("g".into(), request)) else {
-            panic!("no answer")
+            panic!("expected a share group response")
         };
         result.map_err(|refused| refused.error)
     }
 
-    /// The member's epoch and partitions; the work is done at once.
+    /// Sends a heartbeat and completes the resulting work immediately. Returns the member's epoch and partitions.
     fn beat(&mut self, member: &str, epoch: i32) -> Result<(i32, Vec<u32>), GroupError> {
         let (answer, work) = self.heartbeat(member, epoch)?;
         self.complete(&work)?;
@@ -51,24 +51,26 @@ impl Driven {
         let ShareResponse::Heartbeat(answer, work) =
             self.ask(ShareRequest::Heartbeat(Box::new(beat)))?
         else {
-            panic!("no heartbeat")
+            panic!("expected a heartbeat response")
         };
         Ok((answer, work))
     }
 
     fn work(&mut self, request: ShareRequest) -> Result<StateWork, GroupError> {
-        let ShareResponse::Work(work) = self.ask(request)? else { panic!("no work") };
+        let ShareResponse::Work(work) = self.ask(request)? else {
+            panic!("expected a work response")
+        };
         Ok(work)
     }
 
-    /// Reports that all of the work has succeeded; returns the partitions for which it is superseded.
+    /// Reports that all of the work succeeded, and returns the partitions for which it was superseded.
     fn complete(&mut self, work: &StateWork) -> Result<PartitionSet, GroupError> {
         let (work, done) = (work.clone(), work.partitions.clone());
         Ok(self.work(ShareRequest::CompleteInitialization { work, done })?.partitions)
     }
 
     fn initialized(&mut self) -> PartitionSet {
-        self.work(ShareRequest::Partitions).expect("a group").partitions
+        self.work(ShareRequest::Partitions).expect("the group should exist").partitions
     }
 
     pub(crate) fn delete(&mut self) -> Option<Result<(), GroupError>> {
@@ -87,7 +89,11 @@ fn members_get_the_partitions_that_have_state() {
     assert_eq!(it.beat("a", 0), Ok((2, vec![])));
     assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])));
     assert_eq!(it.beat("b", 0), Ok((4, vec![1])));
-    assert_eq!(it.beat("a", 2), Ok((4, vec![0])), "the answer with epoch 3 was lost");
+    assert_eq!(
+        it.beat("a", 2),
+        Ok((4, vec![0])),
+        "the previous epoch is accepted after a lost response"
+    );
     assert_eq!(it.beat("a", 2), Err(GroupError::FencedMemberEpoch));
     assert_eq!(it.beat("c", 4), Err(GroupError::UnknownMemberId));
     assert_eq!(it.beat("c", 0), Err(GroupError::GroupMaxSizeReached));
@@ -102,7 +108,7 @@ fn members_get_the_partitions_that_have_state() {
 fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscription() {
     let mut it = coordinator();
     assert_eq!(it.beat("a", 0), Ok((2, vec![])));
-    assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])), "this response is lost");
+    assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])), "the response that the member will miss");
     let mut has_assignment = |epoch| {
         let (member, epoch, (client_id, client_host)) =
             ("a".into(), Epoch(epoch), Default::default());
@@ -121,7 +127,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
         |it| *it = it.successor(),
         |it| {
             it.fails = true;
-            it.heartbeat("b", 0).expect_err("the append fails");
+            it.heartbeat("b", 0).expect_err("the append should fail");
             it.fails = false;
         },
     ];
@@ -133,8 +139,16 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
         assert!(first.epoch < second.epoch && first.partitions == second.partitions);
 
         assert_eq!(it.complete(&first).as_ref(), Ok(&first.partitions));
-        assert_eq!(it.initialized(), PartitionSet::new(), "the second would discard their state");
-        assert_eq!(it.heartbeat("a", 2).unwrap().1, StateWork::default(), "no third one starts");
+        assert_eq!(
+            it.initialized(),
+            PartitionSet::new(),
+            "the second initialization may still discard the state"
+        );
+        assert_eq!(
+            it.heartbeat("a", 2).unwrap().1,
+            StateWork::default(),
+            "no third initialization should start"
+        );
         assert_eq!(it.complete(&second), Ok(PartitionSet::new()));
         assert_eq!(it.initialized(), second.partitions);
     }
@@ -176,18 +190,23 @@ fn the_group_is_what_its_records_say_until_it_is_deleted() {
         assert_eq!(it.beat(member, epoch), Err(GroupError::CoordinatorNotAvailable));
         assert_eq!(it.ask(ShareRequest::Describe), before);
         it.fails = false;
-        it.beat(member, epoch).expect("a heartbeat");
+        it.beat(member, epoch).expect("the heartbeat should succeed");
         assert_eq!(it.successor().ask(ShareRequest::Describe), it.ask(ShareRequest::Describe));
     }
     let mut it = it.successor();
     assert_eq!(it.ask(ShareRequest::Delete(None)), Err(GroupError::NonEmptyGroup));
     it.pass(45_000);
-    assert_eq!(it.delete(), Some(Err(GroupError::NonEmptyGroup)), "its partitions have state");
+    assert_eq!(
+        it.delete(),
+        Some(Err(GroupError::NonEmptyGroup)),
+        "the group's partitions still have state"
+    );
     let Ok(ShareResponse::Work(work)) = it.ask(ShareRequest::Delete(None)) else {
-        panic!("members are left")
+        panic!("all members should have expired")
     };
     assert_eq!(work.partitions.values().flatten().count(), 2);
-    it.ask(ShareRequest::Deleted(vec![id_of("t")])).expect("the end of the work");
+    it.ask(ShareRequest::Deleted(vec![id_of("t")]))
+        .expect("completing the deletion should succeed");
     assert_eq!(it.delete(), Some(Ok(())));
     assert_eq!(it.successor().ask(ShareRequest::Describe), Err(GroupError::GroupIdNotFound));
 }
@@ -199,7 +218,7 @@ fn ten_thousand_members_join_and_leave() {
     let mut it = Driven::new(config);
     for member in 0..10_200_u32 {
         if let Some(old) = member.checked_sub(200) {
-            it.beat(&old.to_string(), -1).expect("a member");
+            it.beat(&old.to_string(), -1).expect("the member should be able to leave");
         }
         if member < 10_000 {
             it.beat(&member.to_string(), 0).expect("room");
@@ -208,5 +227,5 @@ fn ten_thousand_members_join_and_leave() {
     }
     let stats = it.successor().shard.stats();
     assert_eq!((stats.members, stats.share_groups_empty, it.shard.stats().timers), (0, 1, 1));
-    assert!(it.log.len() < 10 * 10_000, "{} records", it.log.len());
+    assert!(it.log.len() < 10 * 10_000, "the log has too many records: {}", it.log.len());
 }

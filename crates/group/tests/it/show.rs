@@ -1,4 +1,4 @@
-//! Shows responses and records as text.
+//! Formats responses and records as text.
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader};
@@ -11,7 +11,7 @@ use ottla_group::{
 };
 use ottla_types::PartitionIndex;
 
-/// A response on one line, or on one line for each part.
+/// Formats a response on one line, or on one line per entry.
 pub(crate) fn response(response: &Response) -> String {
     match response {
         Response::JoinGroup(joined) => join(joined),
@@ -166,13 +166,13 @@ fn text(bytes: &Bytes) -> String {
     }
 }
 
-/// Shows one record, decoded with the generated types and not with the coordinator's code.
+/// Formats a record. Decodes it with the generated types, independently of the coordinator's code.
 pub(crate) fn record(record: &Record) -> String {
     let mut key = Reader::new(record.key.clone());
-    let id = key.i16("id").expect("an id");
+    let id = key.i16("id").expect("failed to decode the record id");
     match id {
         1 => {
-            let key = OffsetCommitKey::decode(&mut key, 0).expect("a key");
+            let key = OffsetCommitKey::decode(&mut key, 0).expect("failed to decode the key");
             let name = format!("offset {} {}-{}", &*key.group, &*key.topic, key.partition);
             let Some((version, value)) = value::<OffsetCommitValue>(record) else {
                 return format!("{name} gone");
@@ -195,7 +195,7 @@ pub(crate) fn record(record: &Record) -> String {
             )
         }
         2 => {
-            let key = GroupMetadataKey::decode(&mut key, 0).expect("a key");
+            let key = GroupMetadataKey::decode(&mut key, 0).expect("failed to decode the key");
             let name = format!("group {}", &*key.group);
             match value::<GroupMetadataValue>(record) {
                 None => format!("{name} gone"),
@@ -235,6 +235,6 @@ fn group(value: &GroupMetadataValue) -> String {
 
 pub(crate) fn value<M: Message>(record: &Record) -> Option<(i16, M)> {
     let mut reader = Reader::new(record.value.clone()?);
-    let version = reader.i16("version").expect("a version");
-    Some((version, M::decode(&mut reader, version).expect("a value")))
+    let version = reader.i16("version").expect("failed to decode the value version");
+    Some((version, M::decode(&mut reader, version).expect("failed to decode the value")))
 }

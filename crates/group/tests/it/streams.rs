@@ -1,5 +1,5 @@
-//! Streams groups with members that behave as Kafka's client does, while answers are lost, appends fail, and coordinators
-//! and members die. Single answers are compared with Kafka's in the conformance tests.
+//! Streams groups with members that behave like Kafka's client, while responses are lost, appends fail, and
+//! coordinators and members crash. The conformance tests compare individual responses with Kafka's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use ottla_testkit::{Random, Replay, cases, seed};
 
 use crate::driven::Driven;
 
-/// A count by another key: `t`, then a repartition topic, with a changelog.
+/// A count by a different key: reads `t`, repartitions, and aggregates into a store with a changelog.
 fn topology() -> Topology {
     let topic = |name: &str| vec![TopicInfo { name: Str::from(name), ..Default::default() }];
     let first = Subtopology {
@@ -37,9 +37,9 @@ struct Member {
     process: u64,
     epoch: Epoch,
     owned: Tasks,
-    /// What it was told to have, and will some time.
+    /// The tasks that the coordinator has assigned, which the member eventually converges to.
     given: Tasks,
-    /// The tasks whose state it has, if it tells that.
+    /// The tasks whose state the member has restored; `None` if it does not report task offsets.
     restored: Option<BTreeSet<Task>>,
 }
 
@@ -84,14 +84,14 @@ impl World {
     fn ask(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {
         let Response::Streams(result) = self.it.handle(Request::Streams("g".into(), request))
         else {
-            panic!("another answer")
+            panic!("expected a streams group response")
         };
         result.map_err(|refused| refused.error)
     }
 
     fn described(&mut self) -> Option<Box<DescribedStreamsGroup>> {
         let StreamsResponse::Described(group) = self.ask(StreamsRequest::Describe).ok()? else {
-            panic!("another answer")
+            panic!("expected a describe response")
         };
         Some(group)
     }
@@ -123,7 +123,7 @@ impl World {
                     self.it.set_topic(&topic.name, topic.partitions.unsigned_abs());
                 }
                 (member.epoch, member.given) = (answer.epoch, answer.tasks.unwrap_or(member.given));
-                // It takes new tasks at once, and gives old ones up in its own time.
+                // The member starts new tasks immediately and revokes old ones later.
                 member.owned.extend(member.given.iter().cloned());
             }
             Err(GroupError::CoordinatorNotAvailable) => {}
@@ -136,11 +136,15 @@ impl World {
     }
 
     fn leave(&mut self, id: u64) {
-        let member = Member { epoch: Epoch::LEFT, ..self.members.remove(&id).expect("a member") };
+        let member = Member {
+            epoch: Epoch::LEFT,
+            ..self.members.remove(&id).expect("the member should exist")
+        };
         let _ = self.send(id, &member, topology());
     }
 
-    /// A member that the coordinator has removed may go on, but its commits are refused.
+    /// Asserts that task ownership is exclusive. Fenced members are ignored: they may keep running, but their commits
+    /// are rejected.
     fn check_holders(&mut self) {
         let known = self.described().map(|it| it.members).unwrap_or_default();
         let (mut active, mut homes) = (BTreeSet::new(), BTreeMap::new());
@@ -151,12 +155,12 @@ impl World {
             for (role, task) in &member.owned {
                 assert!(
                     *role != TaskRole::Active || active.insert(task),
-                    "{task:?} is active twice"
+                    "{task:?} is active on two members"
                 );
                 assert_eq!(
                     *homes.entry((task, member.process)).or_insert(id),
                     id,
-                    "{task:?} is twice in a process"
+                    "{task:?} is owned twice within one process"
                 );
             }
         }
@@ -170,7 +174,7 @@ impl World {
         }
     }
 
-    /// Returns the number of active tasks once the group is stable with just these members.
+    /// Runs until the group is stable with exactly the current members, and returns the number of active tasks.
     fn settle(&mut self) -> usize {
         let is_stable = (0..100).any(|_| {
             self.round();
@@ -215,12 +219,12 @@ fn no_task_is_active_twice_and_all_are_in_the_end() {
                 }
                 40..42 => {
                     world.it = world.it.successor();
-                    assert_eq!(world.described(), before, "the records say something else");
+                    assert_eq!(world.described(), before, "replaying the log changed the group");
                 }
                 _ => world.beat(id, random.once_in(10)),
             }
             if std::mem::take(&mut world.it.fails) {
-                assert_eq!(world.described(), before, "a failed append has changed the group");
+                assert_eq!(world.described(), before, "a failed append changed the group");
             }
             world.check_holders();
         }
@@ -247,7 +251,7 @@ fn ten_thousand_members_join_and_leave() {
     (0..10_000).step_by(2).for_each(|id| world.leave(id));
     assert_eq!(world.settle(), 12_000);
     (1..10_000).step_by(2).for_each(|id| world.leave(id));
-    assert_eq!(world.it.shard.stats().timers, 1, "only retention is left");
+    assert_eq!(world.it.shard.stats().timers, 1, "only the retention timer should remain");
     assert_eq!(world.it.delete(), Some(Ok(())));
     world.it = world.it.successor();
     assert_eq!(world.described(), None);
@@ -271,7 +275,7 @@ fn tasks_with_state_move_once_their_new_member_has_caught_up() {
     assert_eq!(
         (new(&world), &warming[&Str::from("1")][..]),
         ([1, 0, 1], &[4, 5][..]),
-        "only tasks without state have moved"
+        "only stateless tasks should have moved"
     );
     assert_eq!((world.settle(), new(&world), world.members[&1].owned.len()), (16, [2, 0, 0], 8));
 }
@@ -305,7 +309,7 @@ fn only_a_group_without_members_takes_another_topology() {
     other.epoch = 1;
     assert!(matches!(world.send(1, &new, other.clone()), Ok(StreamsResponse::Heartbeat(_))));
     let Ok(StreamsResponse::Heartbeat(old)) = world.send(2, &new, topology()) else {
-        panic!("refused")
+        panic!("the heartbeat was rejected")
     };
     assert_eq!(old.status[0].0, ottla_group::StreamsStatus::StaleTopology);
     assert_eq!(world.described().map(|it| it.topology), Some(other));

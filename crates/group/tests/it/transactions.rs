@@ -1,4 +1,4 @@
-//! Offsets in transactions: invisible until the marker is committed.
+//! Transactional offset commits, which are invisible until the marker is committed.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use ottla_types::{
 
 const NOW: Now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1_000_000) };
 
-/// An entry of the log: a record, or a marker with its producer.
+/// A log entry: a record, or a marker with its producer.
 enum Logged {
     Record(LoggedRecord),
     Marker(ProducerId, bool),
@@ -25,7 +25,7 @@ struct Machine {
     log: Vec<Logged>,
     answers: BTreeMap<Token, Response>,
     fails: Option<AppendFailure>,
-    /// Whether the high watermark stays behind until [`Machine::commit_to`].
+    /// Whether the high watermark is held back until [`Machine::commit_to`] is called.
     behind: bool,
     token: u64,
 }
@@ -59,10 +59,10 @@ impl Machine {
 
     fn ask(&mut self, request: Request) -> Response {
         let token = self.send(request);
-        self.answers.remove(&token).expect("an answer at once")
+        self.answers.remove(&token).expect("the response should be immediate")
     }
 
-    /// Moves the high watermark.
+    /// Advances the high watermark.
     fn commit_to(&mut self, end: usize) {
         self.shard.high_watermark(NOW, Offset(end as u64));
         self.drain();
@@ -216,7 +216,7 @@ fn a_transactions_offsets_count_once_it_is_committed() {
         assert_eq!((machine.read(false), machine.read(true)), (Ok(Some(1)), UNSTABLE));
         machine.end(7, false).unwrap();
         again(&mut machine);
-        assert_eq!(machine.read(true), Ok(Some(1)), "it was aborted");
+        assert_eq!(machine.read(true), Ok(Some(1)), "the aborted offset should be discarded");
         machine.store(Some(7), 6).unwrap();
         machine.store(Some(7), 8).unwrap();
         machine.end(7, true).unwrap();
@@ -286,16 +286,23 @@ fn a_marker_that_was_written_twice_ends_nothing_that_came_after_it() {
     let mut machine = Machine::new();
     machine.store(Some(1), 5).unwrap();
     machine.behind = true;
-    // The transaction coordinator got no response in time and has sent the marker again.
+    // The transaction coordinator timed out and resent the marker.
     let first = machine.send(ending(1, true));
     let marked = machine.log.len();
     machine.send(ending(1, true));
     machine.commit_to(marked);
-    assert!(machine.answers.contains_key(&first), "the next transaction may begin");
+    assert!(
+        machine.answers.contains_key(&first),
+        "the first marker should be acknowledged, so that the next transaction can begin"
+    );
     machine.send(storing(Some(1), 9));
     machine.send(ending(1, false));
     machine.commit_to(machine.log.len());
-    assert_eq!(machine.read(true), Ok(Some(5)), "the second transaction was aborted");
+    assert_eq!(
+        machine.read(true),
+        Ok(Some(5)),
+        "the second transaction's offset should be discarded"
+    );
     machine.failover();
     assert_eq!(machine.read(true), Ok(Some(5)));
 }
@@ -308,7 +315,11 @@ fn a_deleted_topic_takes_what_open_transactions_hold() {
         let other = DeletedTopic { topic: "u".into(), topic_id: TopicId::default() };
         machine.shard.topics_deleted(std::slice::from_ref(&other));
         machine.drain();
-        assert_eq!(machine.read(true), UNSTABLE, "another topic was deleted");
+        assert_eq!(
+            machine.read(true),
+            UNSTABLE,
+            "deleting another topic should keep the pending offset"
+        );
         machine.shard.topics_deleted(&[other, DeletedTopic { topic: "t".into(), topic_id: ID }]);
         machine.drain();
         if failover {
@@ -316,9 +327,9 @@ fn a_deleted_topic_takes_what_open_transactions_hold() {
         }
         assert_eq!(machine.read(true), Ok(None));
         machine.end(7, true).unwrap();
-        assert_eq!(machine.read(true), Ok(None), "it came back with the marker");
+        assert_eq!(machine.read(true), Ok(None), "the marker must not restore the deleted offset");
     }
 }
 
-/// Id of the deleted topic; offsets without an id count as belonging to any topic of that name.
+/// The id of the deleted topic. Offsets without a topic id match any topic of the same name.
 const ID: TopicId = TopicId(ottla_types::Uuid::from_parts(0, 1));

@@ -1,6 +1,6 @@
 //! `kafka-acls`.
 //!
-//! Kafka's prints resources and ACLs in no certain order; here they are sorted.
+//! Kafka's tool prints resources and ACLs in unspecified order; this one sorts them.
 
 mod wanted;
 
@@ -16,66 +16,85 @@ use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 use wanted::{Entries, Entry, Pattern, Wanted, patterns, principals, wanted};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "Where the brokers are."),
-    with_argument("bootstrap-controller", "controller to connect to", "Where the controllers are."),
+    with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
+    with_argument(
+        "bootstrap-controller",
+        "controller to connect to",
+        "The controllers to connect to.",
+    ),
     OptionSpec {
         name: "command-config",
         argument: Argument::Optional("command-config"),
-        about: "A file with settings of the client.",
+        about: "A properties file with admin client configs.",
     },
     flag("add", "Add ACLs."),
     flag("remove", "Remove ACLs."),
-    flag("list", "List ACLs, of the resources that are given or of all."),
-    with_argument("topic", "topic", "A topic; * stands for all."),
-    flag("cluster", "The cluster itself."),
-    with_argument("group", "group", "A consumer group; * stands for all."),
-    with_argument("transactional-id", "transactional-id", "A transactional id; * stands for all."),
-    with_argument("delegation-token", "delegation-token", "A delegation token; * stands for all."),
+    flag("list", "List the ACLs of the given resources, or of all resources."),
+    with_argument("topic", "topic", "A topic; * means all topics."),
+    flag("cluster", "The cluster resource."),
+    with_argument("group", "group", "A consumer group; * means all groups."),
+    with_argument(
+        "transactional-id",
+        "transactional-id",
+        "A transactional id; * means all transactional ids.",
+    ),
+    with_argument(
+        "delegation-token",
+        "delegation-token",
+        "A delegation token; * means all tokens.",
+    ),
     with_argument(
         "user-principal",
         "user-principal",
-        "A user, for whom others may make or see delegation tokens.",
+        "A user on whose behalf others may create or describe delegation tokens.",
     ),
     with_argument(
         "resource-pattern-type",
         "ANY|MATCH|LITERAL|PREFIXED",
-        "How names are meant. LITERAL, the default, and PREFIXED are types of ACLs. With --list and \
-         --remove, ANY finds both by exactly this name, and MATCH all that are for the resource: take \
-         care when you remove those.",
+        "How resource names are matched. An ACL is LITERAL (the default) or PREFIXED. With --list and --remove, \
+         ANY selects ACLs of either type with exactly this name, and MATCH selects every ACL that applies to the \
+         resource: use it with care when removing.",
     ),
     with_argument(
         "operation",
         "String",
-        "What is allowed or denied, by default All: Read, Write, Create, Delete, Alter, Describe, \
+        "The operation to allow or deny: All (the default), Read, Write, Create, Delete, Alter, Describe, \
          ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens.",
     ),
     with_argument(
         "allow-principal",
         "allow-principal",
-        "Who is allowed it, such as User:alice; User:* stands for all.",
+        "The principal to allow, such as User:alice; User:* means all users.",
     ),
     with_argument(
         "deny-principal",
         "deny-principal",
-        "Who is denied it, whatever other ACLs allow.",
+        "The principal to deny. Deny takes precedence over allow.",
     ),
     with_argument(
         "allow-host",
         "allow-host",
-        "From where it is allowed; by default from all hosts.",
+        "The host from which access is allowed; all hosts by default.",
     ),
-    with_argument("deny-host", "deny-host", "From where it is denied; by default from all hosts."),
+    with_argument(
+        "deny-host",
+        "deny-host",
+        "The host from which access is denied; all hosts by default.",
+    ),
     OptionSpec {
         name: "principal",
         argument: Argument::Optional("principal"),
-        about: "List only the ACLs of this principal; may be given several times.",
+        about: "List only the ACLs of this principal; may be repeated.",
     },
-    flag("producer", "What a producer needs: Write, Describe and Create for the topic."),
-    flag("consumer", "What a consumer needs: Read and Describe for the topic, Read for the group."),
-    flag("idempotent", "With --producer: idempotent writes too."),
-    flag("force", "Do not ask before ACLs are removed."),
+    flag("producer", "Shorthand for a producer's ACLs: Write, Describe and Create on the topic."),
+    flag(
+        "consumer",
+        "Shorthand for a consumer's ACLs: Read and Describe on the topic, Read on the group.",
+    ),
+    flag("idempotent", "With --producer: also include IdempotentWrite on the cluster."),
+    flag("force", "Remove ACLs without asking for confirmation."),
 ];
 
 const ACTIONS: [&str; 3] = ["add", "remove", "list"];
@@ -92,7 +111,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-/// Checks which options go together.
+/// Validates the combination of options.
 fn check(options: &Options) -> Result<(), String> {
     let refuse = |refused: bool, text: &str| if refused { Err(text.to_owned()) } else { Ok(()) };
     let has = |name| options.has(name);
@@ -144,7 +163,7 @@ async fn carry_out(options: &Options) -> ToolResult<()> {
     }
 }
 
-/// The ACLs of these patterns, of these entries or of all.
+/// Builds one filter per entry for this pattern, or a single filter for all its ACLs if `entries` is empty.
 fn filters(pattern: &Pattern, entries: &Entries) -> Vec<AclFilter> {
     let all = AclFilter {
         resource_type: Some(pattern.kind),
@@ -222,7 +241,7 @@ async fn add_to(
     all_done(created)
 }
 
-/// Fails as the first of these calls that failed.
+/// Fails with the first error among `results`, if any.
 fn all_done<T>(results: Vec<Result<T, Refusal>>) -> ToolResult<()> {
     let failed = results.into_iter().find_map(Result::err);
     failed.map_or(Ok(()), |refusal| Err(EarlyExit::from(refusal).in_future()))
@@ -251,7 +270,7 @@ async fn remove(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// Asks on the terminal. No answer means no.
+/// Prompts for confirmation on the terminal. Anything but `y` means no.
 fn confirmed(question: &str) -> ToolResult<bool> {
     print_line(question);
     let mut answer = String::new();

@@ -11,10 +11,10 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server(s)", "REQUIRED: where the cluster is."),
-    with_argument("command-config", "file", "A file with settings of the client."),
+    with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
+    with_argument("command-config", "file", "A properties file with client configs."),
 ];
 
 /// Runs the tool.
@@ -51,7 +51,7 @@ fn no_metadata(client: &Client) -> EarlyExit {
     }
 }
 
-/// The API versions of a broker, and which of them Kafka's clients of this release can use.
+/// Formats a broker's API versions, each with the highest version that a Kafka 4.3 client can use.
 fn text(offered: &ApiVersionsResponse) -> String {
     let mut lines = BTreeMap::new();
     for api in ApiKey::all().filter(|api| api.on_broker()) {
@@ -82,8 +82,8 @@ fn text(offered: &ApiVersionsResponse) -> String {
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }
 
-/// The newest version of an API in Kafka's clients of this tool's release. Ottla's message table has
-/// versions of later releases too.
+/// The latest version of an API that Kafka 4.3 clients support. Ottla's message definitions also include versions from
+/// later releases.
 fn newest_usable(api: ApiKey) -> Option<i16> {
     match api {
         ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => None,

@@ -1,4 +1,4 @@
-//! `kafka-client-metrics`: subscriptions to the metrics of clients (KIP-714).
+//! `kafka-client-metrics`: manages client metrics subscriptions (KIP-714).
 
 use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType};
 
@@ -9,26 +9,34 @@ use crate::java::hash_order;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
-    with_argument("command-config", "file", "A file with settings of the client."),
-    flag("alter", "Create or change a subscription."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
+    with_argument("command-config", "file", "A properties file with admin client configs."),
+    flag("alter", "Create or alter a subscription."),
     flag("delete", "Delete a subscription."),
-    flag("describe", "Show the settings of one subscription, or of all."),
+    flag("describe", "Show the configs of one subscription, or of all subscriptions."),
     flag("list", "List the subscriptions."),
-    with_argument("name", "name", "The subscription."),
+    with_argument("name", "name", "The name of the subscription."),
     flag("generate-name", "Give the subscription a random name."),
     with_argument(
         "interval",
         "push interval",
-        "Milliseconds between two pushes; empty for the default.",
+        "The push interval in milliseconds; empty resets it to the default.",
     ),
-    with_argument("match", "k1=v1,k2=v2", "Which clients push, such as client_id=billing.*"),
-    with_argument("metrics", "m1,m2", "Beginnings of the names of the wanted metrics."),
+    with_argument(
+        "match",
+        "k1=v1,k2=v2",
+        "Selects the clients that push metrics, such as client_id=billing.*",
+    ),
+    with_argument("metrics", "m1,m2", "Name prefixes of the metrics to collect."),
 ];
 
-/// Options, and the configs that they set.
+/// Each option and the config that it sets.
 const CONFIGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
@@ -87,7 +95,7 @@ fn check(options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// A subscription without configs is gone, so a deletion is a change of all of them.
+/// Handles `--alter` and `--delete`. A subscription is deleted by deleting all its configs.
 async fn change(admin: &Admin, options: &Options) -> ToolResult<()> {
     let name = match options.one("name")? {
         Some(name) => name.to_owned(),

@@ -8,12 +8,13 @@ use crate::connect::{Properties, admin, described, nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
-const SERVER: Argument = text(&["--bootstrap-server", "-b"], "Brokers to begin with.");
-const CONTROLLER: Argument = text(&["--bootstrap-controller", "-C"], "Or controllers.");
-const CONFIG: Argument = text(&["--config"], "The same, deprecated.");
+const SERVER: Argument = text(&["--bootstrap-server", "-b"], "The brokers to connect to.");
+const CONTROLLER: Argument =
+    text(&["--bootstrap-controller", "-C"], "The controllers to connect to.");
+const CONFIG: Argument = text(&["--config"], "Deprecated: use --command-config.");
 const COMMAND_CONFIG: Argument =
-    text(&["--command-config", "-c"], "A file with settings of the client.");
-const FENCED: Argument = flag(&["--include-fenced-brokers"], "Fenced brokers as well.");
+    text(&["--command-config", "-c"], "A properties file with admin client configs.");
+const FENCED: Argument = flag(&["--include-fenced-brokers"], "Also list fenced brokers.");
 const ID: Argument = required(number(&["--id", "-i"], "The broker to unregister."));
 
 const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
@@ -32,17 +33,17 @@ const GRAMMAR: Grammar = Grammar {
     commands: &[
         command(
             "cluster-id",
-            "Shows the id of the cluster.",
+            "Show the cluster id.",
             &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG],
         ),
         command(
             "unregister",
-            "Takes a broker out of the cluster.",
+            "Unregister a broker.",
             &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG, ID],
         ),
         command(
             "list-endpoints",
-            "Lists brokers or controllers.",
+            "List broker or controller endpoints.",
             &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG, FENCED],
         ),
     ],
@@ -81,7 +82,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 }
 
-/// The text of a call's exception, with its class.
+/// Reports an exception on stderr as `class: message`.
 fn asked(exit: EarlyExit) -> EarlyExit {
     exit.caught(|_, full| EarlyExit::stderr(full))
 }

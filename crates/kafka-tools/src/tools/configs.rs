@@ -1,6 +1,6 @@
-//! `kafka-configs`: parses the entity, and checks combinations of options.
+//! `kafka-configs`: parses the entity and validates the combination of options.
 //!
-//! After an error Kafka's tool prints the command line; this one prints it without passwords.
+//! After an error, Kafka's tool prints the command line; this one does too, but redacts passwords.
 
 mod alter;
 mod describe;
@@ -15,44 +15,55 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "Where the cluster is."),
-    with_argument("bootstrap-controller", "controller to connect to", "Where its controllers are."),
+    with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
+    with_argument(
+        "bootstrap-controller",
+        "controller to connect to",
+        "The controllers to connect to.",
+    ),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
-    flag("alter", "Change configs of an entity."),
-    flag("describe", "Show configs of an entity, or of all of a type."),
-    flag("all", "Show all configs, not only those that were set at run time."),
+    flag("alter", "Alter the configs of an entity."),
+    flag("describe", "Show the configs of an entity, or of all entities of a type."),
+    flag("all", "Show all configs, not only dynamic ones."),
     with_argument(
         "entity-type",
         "String",
         "topics, clients, users, brokers, broker-loggers, ips, client-metrics or groups.",
     ),
-    with_argument("entity-name", "String", "Its name or id; once for each type."),
-    flag("entity-default", "Instead of a name: the default of clients, users, brokers or ips."),
+    with_argument("entity-name", "String", "The entity's name or id; give one per entity type."),
+    flag(
+        "entity-default",
+        "Select the default entity instead of a name; for clients, users, brokers or ips.",
+    ),
     with_argument(
         "add-config",
         "String",
-        "Configs to set, as k1=v1,k2=[v1,v2],k3=v3; `ottla config keys` tells what there is.",
+        "Configs to set, as k1=v1,k2=[v1,v2],k3=v3; `ottla config keys` lists the available keys.",
     ),
-    with_argument("add-config-file", "String", "A file with configs to set."),
-    with_argument("delete-config", "String", "Keys to remove, comma between them."),
-    with_argument("topic", "String", "The topic of this name."),
-    with_argument("client", "String", "The client of this id."),
-    flag("client-defaults", "The default of all clients."),
-    with_argument("user", "String", "The user of this principal."),
-    flag("user-defaults", "The default of all users."),
-    with_argument("broker", "String", "The broker of this id."),
-    flag("broker-defaults", "The default of all brokers."),
-    with_argument("broker-logger", "String", "The loggers of the broker of this id."),
-    flag("ip-defaults", "The default of all addresses."),
-    with_argument("ip", "String", "The address."),
-    with_argument("group", "String", "The group of this id."),
-    with_argument("client-metrics", "String", "The subscription to client metrics of this name."),
+    with_argument("add-config-file", "String", "A properties file with configs to set."),
+    with_argument("delete-config", "String", "Comma-separated config keys to delete."),
+    with_argument("topic", "String", "The topic name."),
+    with_argument("client", "String", "The client id."),
+    flag("client-defaults", "The defaults for all clients."),
+    with_argument("user", "String", "The user's principal name."),
+    flag("user-defaults", "The defaults for all users."),
+    with_argument("broker", "String", "The broker id."),
+    flag("broker-defaults", "The defaults for all brokers."),
+    with_argument(
+        "broker-logger",
+        "String",
+        "The id of the broker whose loggers to describe or alter.",
+    ),
+    flag("ip-defaults", "The defaults for all IP addresses."),
+    with_argument("ip", "String", "The IP address."),
+    with_argument("group", "String", "The group id."),
+    with_argument("client-metrics", "String", "The name of the client metrics subscription."),
 ];
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
@@ -60,7 +71,7 @@ const ABOUT: &str = "This tool helps to manipulate and describe entity config fo
 
 const TYPES: [&str; 8] =
     ["topics", "clients", "users", "brokers", "ips", "client-metrics", "groups", "broker-loggers"];
-/// Options that name an entity, in the order in which Kafka's looks at them.
+/// Options that name an entity, in the order in which Kafka's tool checks them.
 const FLAGS: [(&str, &str); 8] = [
     ("topic", "topics"),
     ("client", "clients"),
@@ -78,20 +89,20 @@ const DEFAULTS: [(&str, &str); 4] = [
     ("broker-defaults", "brokers"),
     ("ip-defaults", "ips"),
 ];
-/// Types that have defaults.
+/// Entity types that have a default entity.
 const WITH_DEFAULT: [&str; 4] = ["users", "clients", "brokers", "ips"];
 const INVALID_TOPIC: &str = "org.apache.kafka.common.errors.InvalidTopicException";
 const INVALID_CONFIG: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
 const UNSUPPORTED: &str = "org.apache.kafka.common.errors.UnsupportedVersionException";
 
-/// Parts of the names of keys with secrets, in lower case.
+/// Lowercase substrings that mark a config key as secret.
 const SECRETS: [&str; 5] = ["password", "secret", "jaas.config", "keystore.key", "scram-sha-"];
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     commanded(arguments).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } => {
-            // The second exception is the cause of the third.
+            // `InvalidTopicException` is listed because it is a subclass of `InvalidConfigurationException`.
             let illegal = "java.lang.IllegalArgumentException";
             let told = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
             if told.contains(&class.as_str()) || class.starts_with("joptsimple.") {
@@ -105,8 +116,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-/// The command line without secrets. The rest of an argument is hidden from its first secret key on, since the end of a
-/// password cannot be found if the argument is malformed.
+/// Joins the command line with secrets redacted. Everything after an argument's first secret key is hidden, since the
+/// end of a password cannot be found if the argument is malformed.
 fn without_secrets(arguments: &[String]) -> String {
     let shown = arguments.iter().map(|argument| {
         let lower = argument.to_ascii_lowercase();
@@ -146,11 +157,11 @@ async fn commanded(arguments: &[String]) -> ToolResult<()> {
     describe::run(&admin, &entities, options.has("all")).await
 }
 
-/// The entity that the command is about: of one type, or a user and a client.
+/// The entity that the command targets: a single type, or a user and client pair.
 #[derive(Debug)]
 struct Entities {
     types: Vec<String>,
-    /// Empty for a default.
+    /// An empty name means the default entity.
     names: Vec<String>,
 }
 
@@ -175,7 +186,7 @@ impl Entities {
         Ok(names)
     }
 
-    /// The first type.
+    /// The first entity type.
     fn kind(&self) -> &str {
         self.types.first().map_or("", String::as_str)
     }
@@ -194,7 +205,7 @@ impl Entities {
         self.types.iter().map(kind).collect()
     }
 
-    /// The entity whose quotas are requested.
+    /// The entity filter for a DescribeClientQuotas request.
     fn quota_filter(&self) -> ToolResult<Vec<(QuotaType, QuotaMatch)>> {
         if self.types.len() < self.names.len() {
             return Err(EarlyExit::illegal_argument(
@@ -228,7 +239,7 @@ fn resource_type(kind: &str) -> Option<ResourceType> {
     }
 }
 
-/// `Integer.parseInt`.
+/// Whether `Integer.parseInt` accepts the string.
 fn is_int(text: &str) -> bool {
     text.parse::<i32>().is_ok()
 }
@@ -242,7 +253,7 @@ fn check_broker_id(kind: &str, name: &str) -> ToolResult<()> {
     )))
 }
 
-/// The entity that the options select, or an error if the options exclude each other.
+/// Validates the options and returns the entity that they select.
 fn checked(options: &Options) -> ToolResult<Entities> {
     if options.count(&["alter", "describe"]) != 1 {
         let text = "Command must include exactly one action: --describe, --alter";

@@ -1,7 +1,7 @@
 //! `kafka-console-consumer`.
 //!
-//! Without `--group` it assigns itself all partitions, while Kafka's tool creates a group with a random name. With
-//! `--include` it reads only the topics that exist at the start.
+//! Without `--group`, this tool assigns itself all partitions, whereas Kafka's creates a group with a random name. With
+//! `--include`, it reads only the topics that exist at startup.
 
 pub(super) mod formatter;
 
@@ -26,54 +26,74 @@ use crate::missing_topics::hint_missing;
 use crate::output::{print_bytes, print_error, print_line};
 use formatter::Formatter;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("topic", "String: topic", "The topic."),
-    with_argument("include", "String: Java regex", "The topics, by a regular expression."),
+    with_argument("topic", "String: topic", "The topic to consume from."),
+    with_argument(
+        "include",
+        "String: Java regex",
+        "A regular expression that selects the topics to consume from.",
+    ),
     with_argument(
         "partition",
         "Integer: partition",
-        "Only this partition, from its end or --offset on.",
+        "Consume only this partition, starting at its end unless --offset is given.",
     ),
-    with_argument("offset", "String: consume offset", "From where: a number, earliest or latest."),
+    with_argument(
+        "offset",
+        "String: consume offset",
+        "The offset to start at: a number, earliest or latest.",
+    ),
     with_argument(
         "consumer-property",
         "String: consumer_prop",
-        "(Deprecated) as --command-property.",
+        "(Deprecated) Use --command-property.",
     ),
-    with_argument("command-property", "String: consumer_prop", "A setting of the consumer."),
-    with_argument("consumer.config", "String: config file", "(Deprecated) as --command-config."),
-    with_argument("command-config", "String: config file", "A file with settings of the consumer."),
-    with_argument("formatter", "String: class", "The class that prints; only Kafka's own."),
-    with_argument("property", "String: prop", "(Deprecated) as --formatter-property."),
+    with_argument("command-property", "String: consumer_prop", "A consumer config, as key=value."),
+    with_argument("consumer.config", "String: config file", "(Deprecated) Use --command-config."),
+    with_argument(
+        "command-config",
+        "String: config file",
+        "A properties file with consumer configs.",
+    ),
+    with_argument(
+        "formatter",
+        "String: class",
+        "The formatter class; only Kafka's built-in formatters are supported.",
+    ),
+    with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
     with_argument(
         "formatter-property",
         "String: prop",
-        "A setting of the formatter, such as print.key=true or key.separator=:",
+        "A formatter property, such as print.key=true or key.separator=:",
     ),
+    with_argument("formatter-config", "String: config file", "A file with formatter properties."),
+    flag("from-beginning", "Start at the earliest record if there is no committed offset."),
     with_argument(
-        "formatter-config",
-        "String: config file",
-        "A file with settings of the formatter.",
+        "max-messages",
+        "Integer: num_messages",
+        "Exit after consuming this many records.",
     ),
-    flag("from-beginning", "Begin with the first record where no offset is committed."),
-    with_argument("max-messages", "Integer: num_messages", "End after so many records."),
-    with_argument("timeout-ms", "Long: timeout_ms", "End when no record has come for so long."),
-    flag("skip-message-on-error", "Go on with the next if a record cannot be printed."),
+    with_argument("timeout-ms", "Long: timeout_ms", "Exit if no record arrives within this time."),
+    flag("skip-message-on-error", "Skip a record that cannot be formatted instead of exiting."),
     with_argument(
         "bootstrap-server",
         "String: server to connect to",
-        "REQUIRED: where the cluster is.",
+        "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("key-deserializer", "String: deserializer for key", "The class that reads keys."),
+    with_argument(
+        "key-deserializer",
+        "String: deserializer for key",
+        "The deserializer class for keys.",
+    ),
     with_argument(
         "value-deserializer",
         "String: deserializer for values",
-        "The class that reads values.",
+        "The deserializer class for values.",
     ),
-    flag("enable-systest-events", "Say when it ends, for Kafka's system tests."),
+    flag("enable-systest-events", "Print shutdown_complete on exit, for Kafka's system tests."),
     with_argument("isolation-level", "String", "read_committed or read_uncommitted."),
-    with_argument("group", "String: consumer group id", "The group to read in."),
+    with_argument("group", "String: consumer group id", "The consumer group to join."),
 ];
 
 const KIP_848: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set \
@@ -197,7 +217,7 @@ fn required(options: &Options) -> ToolResult<Option<i32>> {
     Ok(partition)
 }
 
-/// `old_file` is the deprecated name of `--command-config`.
+/// Collects the consumer configs from the options. `old_file` is the deprecated name of `--command-config`.
 pub(super) fn properties(options: &Options, old_file: &str) -> ToolResult<Properties> {
     let pairs = [("consumer-property", "command-property"), (old_file, "command-config")];
     if let Some((old, new)) = pairs.iter().find(|(old, new)| options.has(old) && options.has(new)) {
@@ -308,7 +328,7 @@ pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     Formatter::new(class, &properties)
 }
 
-/// The consumer: with assigned partitions, or as a member of a group.
+/// The consumer: either standalone with manually assigned partitions, or a group member.
 enum Source {
     Alone(Box<Consumer>),
     Member(Box<GroupConsumer>),
@@ -360,7 +380,7 @@ impl Source {
         Ok(Self::Alone(Box::new(consumer)))
     }
 
-    /// The records of the next poll. While no broker can be reached: none, after a pause.
+    /// Polls for records. While no broker is reachable, backs off and returns no records.
     async fn poll(
         &mut self,
         patience: Duration,
@@ -401,7 +421,7 @@ async fn topics(setup: &Setup, client: &Client) -> ToolResult<Vec<String>> {
             Ok(known) => known?,
             Err(_) => {
                 hint_missing(client, [topic.as_str()]).await;
-                // The same request as before, so that the client counts the whole waiting time.
+                // Keep waiting for the same request, so that the client's timeout covers the total wait.
                 asked.await?
             }
         };
@@ -466,7 +486,7 @@ async fn consume(setup: &Setup, count: &mut u64) -> ToolResult<()> {
     ended
 }
 
-/// Whether the consumer continues after an error, as Kafka's does when it cannot reach a broker or coordinator.
+/// Whether the consumer should retry after this error, as Kafka's does when a broker or coordinator is unreachable.
 fn passes(error: &ClientError) -> bool {
     match error {
         ClientError::TimedOut { last: Some(last), .. } => last.is_retriable(),
@@ -476,7 +496,7 @@ fn passes(error: &ClientError) -> bool {
     }
 }
 
-/// Sleeps until the timeout; forever without one.
+/// Sleeps until the deadline, or forever if there is none.
 pub(super) async fn passed(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -501,9 +521,9 @@ fn print(setup: &Setup, records: &[ConsumedRecord], count: &mut u64) -> ToolResu
     Ok(print_bytes(&out))
 }
 
-/// Time limit of one poll; Ctrl-C interrupts it.
+/// Timeout of one poll; Ctrl-C interrupts it.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-/// Time limit of the last commit, as in Kafka's consumer; shorter after the timeout has passed.
+/// Timeout of the final commit, as in Kafka's consumer. The shorter one below applies once `--timeout-ms` has expired.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
 pub(super) const CLOSE_MAX_LATE: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.

@@ -23,51 +23,75 @@ use crate::missing_topics::hint_missing;
 use crate::output::{print_error, print_line};
 use line_reader::{LineReader, stdin_lines};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("topic", "topic", "REQUIRED: the topic."),
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
-    flag("sync", "Wait for each record's answer before the next is read."),
+    with_argument("topic", "topic", "REQUIRED: the topic to produce to."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
+    flag("sync", "Wait for each record's acknowledgement before reading the next."),
     OptionSpec {
         name: "compression-codec",
         argument: Argument::Optional("String: compression-codec"),
-        about: "How batches are compressed: none, gzip, snappy, lz4 or zstd; gzip if not said.",
+        about: "The compression codec: none, gzip, snappy, lz4 or zstd; gzip if no value is given.",
     },
-    with_argument("batch-size", "Integer: size", "Bytes of a batch (batch.size)."),
+    with_argument("batch-size", "Integer: size", "The batch size in bytes (batch.size)."),
     with_argument(
         "message-send-max-retries",
         "Integer",
-        "How often a batch is sent again (retries).",
+        "How many times a failed batch is retried (retries).",
     ),
-    with_argument("retry-backoff-ms", "Long", "How long to wait before that (retry.backoff.ms)."),
-    with_argument("timeout", "Long: timeout_ms", "How long a batch waits for more (linger.ms)."),
+    with_argument(
+        "retry-backoff-ms",
+        "Long",
+        "How long to wait before a retry (retry.backoff.ms).",
+    ),
+    with_argument(
+        "timeout",
+        "Long: timeout_ms",
+        "How long to wait for more records to fill a batch (linger.ms).",
+    ),
     with_argument("request-required-acks", "String: request required acks", "0, 1 or all (acks)."),
     with_argument(
         "request-timeout-ms",
         "Integer",
-        "How long an answer may take (request.timeout.ms).",
+        "How long to wait for a response (request.timeout.ms).",
     ),
-    with_argument("metadata-expiry-ms", "Long", "How long metadata is good (metadata.max.age.ms)."),
-    with_argument("max-block-ms", "Long", "How long to wait for the cluster (max.block.ms)."),
-    with_argument("max-memory-bytes", "Long", "Bytes of all records that wait (buffer.memory)."),
-    with_argument("max-partition-memory-bytes", "Integer", "(Deprecated) as --batch-size."),
-    with_argument("line-reader", "String: reader_class", "The class that reads; only Kafka's own."),
-    with_argument("socket-buffer-size", "Integer: size", "Bytes of the socket's buffer."),
-    with_argument("property", "String: prop", "(Deprecated) as --reader-property."),
     with_argument(
-        "reader-property",
-        "String: prop",
-        "A setting of the reader, such as parse.key=true.",
+        "metadata-expiry-ms",
+        "Long",
+        "How long metadata is cached (metadata.max.age.ms).",
     ),
-    with_argument("reader-config", "String: config file", "A file with settings of the reader."),
+    with_argument("max-block-ms", "Long", "How long a send may block (max.block.ms)."),
+    with_argument(
+        "max-memory-bytes",
+        "Long",
+        "Total bytes for buffering unsent records (buffer.memory).",
+    ),
+    with_argument("max-partition-memory-bytes", "Integer", "(Deprecated) Use --batch-size."),
+    with_argument(
+        "line-reader",
+        "String: reader_class",
+        "The reader class; only Kafka's LineMessageReader is supported.",
+    ),
+    with_argument("socket-buffer-size", "Integer: size", "The socket buffer size in bytes."),
+    with_argument("property", "String: prop", "(Deprecated) Use --reader-property."),
+    with_argument("reader-property", "String: prop", "A reader property, such as parse.key=true."),
+    with_argument("reader-config", "String: config file", "A file with reader properties."),
     with_argument(
         "producer-property",
         "String: producer_prop",
-        "(Deprecated) as --command-property.",
+        "(Deprecated) Use --command-property.",
     ),
-    with_argument("command-property", "String: producer_prop", "A setting of the producer."),
-    with_argument("producer.config", "String: config file", "(Deprecated) as --command-config."),
-    with_argument("command-config", "String: config file", "A file with settings of the producer."),
+    with_argument("command-property", "String: producer_prop", "A producer config, as key=value."),
+    with_argument("producer.config", "String: config file", "(Deprecated) Use --command-config."),
+    with_argument(
+        "command-config",
+        "String: config file",
+        "A properties file with producer configs.",
+    ),
 ];
 
 /// Runs the tool.
@@ -78,7 +102,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to read data from standard input and publish it to Kafka.",
     )?;
     let setup = Setup::new(&options)?;
-    // Kafka's tool prints exceptions from here on with their class.
+    // From here on, Kafka's tool prints exceptions with their class name.
     produce(setup).await.map_err(|exit| exit.caught(|_, full| EarlyExit::stderr(full)))
 }
 
@@ -146,7 +170,8 @@ impl Setup {
     }
 }
 
-/// Precedence: options of the command line, then properties, then the defaults of the options.
+/// Merges the options into the producer configs. Precedence: command-line options, then properties, then the options'
+/// defaults.
 fn merge(options: &Options, properties: &mut Properties) -> ToolResult<()> {
     let codec = match options.has("compression-codec") {
         true => options.one("compression-codec")?.unwrap_or("gzip"),
@@ -255,7 +280,7 @@ async fn produce(setup: Setup) -> ToolResult<()> {
             break sent;
         }
     };
-    // Records that were read before a failure or signal are still sent; a second signal does not wait for them.
+    // Records read before a failure or signal are still sent; a further signal aborts the wait for them.
     let topic = sending.setup.topic.clone();
     let ended = tokio::select! {
         ended = sending.end(&client, ended) => ended,
@@ -270,7 +295,7 @@ async fn produce(setup: Setup) -> ToolResult<()> {
 struct Sending {
     setup: Setup,
     producer: Producer,
-    /// Number of the last line that was read, from 1.
+    /// The 1-based number of the last line read.
     line: u64,
     /// Records that are not acknowledged yet.
     waiting: VecDeque<Waiting>,
@@ -279,7 +304,7 @@ struct Sending {
 
 struct Waiting {
     line: u64,
-    /// Sizes of key and value.
+    /// The key and value sizes.
     sizes: [Option<usize>; 2],
     delivery: Delivery,
 }
@@ -310,14 +335,14 @@ impl Sending {
             }
             Err(error) => return Err(error.into()),
         }
-        // Checked in the order of sending, since most acknowledgements arrive in it.
+        // Check in send order, since most acknowledgements arrive in that order.
         while self.waiting.front_mut().is_some_and(|first| self.tally.settles(first)) {
             self.waiting.pop_front();
         }
         Ok(())
     }
 
-    /// Waits for all acknowledgements; reports how many records arrived if some did not.
+    /// Waits for all acknowledgements. If any record failed, reports how many were delivered.
     async fn end(self, client: &Client, ended: ToolResult<()>) -> ToolResult<()> {
         let Self { setup, producer, waiting, mut tally, line } = self;
         producer.close().await;
@@ -330,7 +355,7 @@ impl Sending {
         let arrived = format!("{} arrived", counted(tally.arrived, "record"));
         match ended {
             Ok(()) if tally.lost == 0 => Ok(()),
-            // Unlike here, Kafka's tool exits with 0, so that scripts do not notice lost records.
+            // Kafka's tool exits with 0 here, which hides lost records from scripts.
             Ok(()) => Err(EarlyExit::stderr(format!("{arrived}, {} did not", tally.lost))),
             Err(exit) => {
                 if 1 < line {
@@ -342,12 +367,12 @@ impl Sending {
     }
 }
 
-/// Whether the error would also hit the next record after the same wait.
+/// Whether the next record would fail the same way after the same wait, so that the tool should stop.
 fn ends_all(error: &ClientError) -> bool {
     matches!(error, ClientError::NoBroker { .. } | ClientError::TimedOut { .. })
 }
 
-/// Outcomes of the records.
+/// Counts of delivered and failed records.
 struct Tally {
     topic: String,
     arrived: u64,
@@ -355,7 +380,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Counts a record if its outcome is known, and returns whether it is.
+    /// Counts the record if its delivery has completed, and returns whether it has.
     fn settles(&mut self, one: &mut Waiting) -> bool {
         match one.delivery.try_recv() {
             Err(TryRecvError::Empty) => return false,
@@ -378,7 +403,7 @@ impl Tally {
     }
 }
 
-/// Upper limit of waiting for an acknowledgement, longer than any realistic delivery timeout.
+/// The maximum wait for an acknowledgement, longer than any realistic delivery timeout.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";

@@ -1,4 +1,4 @@
-//! `kafka-console-share-consumer`: prints the records of a queue, and answers for each once it is printed.
+//! `kafka-console-share-consumer`: consumes records through a share group, and acknowledges each one after printing it.
 
 use std::time::Duration;
 
@@ -14,55 +14,67 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_bytes, print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
         "String: server to connect to",
-        "REQUIRED: where the cluster is.",
+        "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("topic", "String: topic", "The topic."),
+    with_argument("topic", "String: topic", "The topic to consume from."),
     with_argument(
         "group",
         "String: share group id",
-        "The group; console-share-consumer if not said.",
+        "The share group to join; console-share-consumer by default.",
     ),
     flag("reject", "Reject the records instead of accepting them."),
-    flag("release", "Release them, so that they come again."),
-    flag("reject-message-on-error", "Reject a record that cannot be printed, and go on."),
-    with_argument("max-messages", "Integer: num_messages", "End after so many records."),
-    with_argument("timeout-ms", "Integer: timeout_ms", "End when no record has come for so long."),
-    with_argument("command-property", "String: consumer_prop", "A setting of the consumer."),
+    flag("release", "Release the records for redelivery instead of accepting them."),
+    flag("reject-message-on-error", "Reject a record that cannot be formatted instead of exiting."),
+    with_argument(
+        "max-messages",
+        "Integer: num_messages",
+        "Exit after consuming this many records.",
+    ),
+    with_argument(
+        "timeout-ms",
+        "Integer: timeout_ms",
+        "Exit if no record arrives within this time.",
+    ),
+    with_argument("command-property", "String: consumer_prop", "A consumer config, as key=value."),
     with_argument(
         "consumer-property",
         "String: consumer_prop",
-        "(Deprecated) as --command-property.",
+        "(Deprecated) Use --command-property.",
     ),
-    with_argument("command-config", "String: config file", "A file with settings of the consumer."),
-    with_argument("consumer-config", "String: config file", "(Deprecated) as --command-config."),
-    with_argument("formatter", "String: class", "The class that prints; only Kafka's own."),
+    with_argument(
+        "command-config",
+        "String: config file",
+        "A properties file with consumer configs.",
+    ),
+    with_argument("consumer-config", "String: config file", "(Deprecated) Use --command-config."),
+    with_argument(
+        "formatter",
+        "String: class",
+        "The formatter class; only Kafka's built-in formatters are supported.",
+    ),
     with_argument(
         "formatter-property",
         "String: prop",
-        "A setting of the formatter, such as print.delivery=true.",
+        "A formatter property, such as print.delivery=true.",
     ),
-    with_argument("property", "String: prop", "(Deprecated) as --formatter-property."),
-    with_argument(
-        "formatter-config",
-        "String: config file",
-        "A file with settings of the formatter.",
-    ),
+    with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
+    with_argument("formatter-config", "String: config file", "A file with formatter properties."),
     with_argument(
         "key-deserializer",
         "String: deserializer for keys",
-        "The class that reads keys.",
+        "The deserializer class for keys.",
     ),
     with_argument(
         "value-deserializer",
         "String: deserializer for values",
-        "The class that reads values.",
+        "The deserializer class for values.",
     ),
-    flag("enable-systest-events", "Say when it ends, for Kafka's system tests."),
+    flag("enable-systest-events", "Print shutdown_complete on exit, for Kafka's system tests."),
 ];
 
 /// Runs the tool.

@@ -1,6 +1,6 @@
-//! `kafka-consumer-groups`: list, describe, delete, offsets.
+//! `kafka-consumer-groups`: lists, describes and deletes groups, and resets or deletes their offsets.
 //!
-//! Like Kafka's tool it exits with 0 after an error of the broker.
+//! Like Kafka's tool, it exits with 0 after a broker error.
 
 pub(super) mod describe;
 pub(super) mod reset;
@@ -18,53 +18,73 @@ use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing;
 use crate::output::{capitalized, print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
-    with_argument("group", "group id", "The group; may be given several times."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
+    with_argument("group", "group id", "The consumer group; may be repeated."),
     with_argument("topic", "topic", "A topic, or topic:0,1 for some of its partitions."),
-    flag("all-topics", "All topics that the group has offsets in."),
+    flag("all-topics", "Apply to all topics for which the group has committed offsets."),
     flag("list", "List the groups."),
-    flag("describe", "Show groups and how far behind they are."),
-    flag("all-groups", "All groups."),
-    flag("delete", "Delete groups with their offsets."),
-    with_argument("timeout", "timeout (ms)", "How long each call may take; 30000 if not said."),
+    flag("describe", "Describe groups and show their lag."),
+    flag("all-groups", "Apply to all groups."),
+    flag("delete", "Delete groups and their offsets."),
+    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
-    flag("reset-offsets", "Set the offsets of groups without members."),
-    flag("delete-offsets", "Delete offsets of a group."),
-    flag("dry-run", "With --reset-offsets: only show what would be set."),
-    flag("execute", "With --reset-offsets: set the offsets."),
+    flag("reset-offsets", "Reset the offsets of groups that have no active members."),
+    flag("delete-offsets", "Delete a group's committed offsets."),
+    flag("dry-run", "With --reset-offsets: show the new offsets without committing them."),
+    flag("execute", "With --reset-offsets: commit the new offsets."),
     flag("export", "With --reset-offsets: print CSV."),
-    with_argument("to-offset", "offset", "To this offset."),
+    with_argument("to-offset", "offset", "Reset to this offset."),
     with_argument(
         "from-file",
         "path to CSV file",
-        "To the offsets in a file, as --export prints them.",
+        "Reset to the offsets in a CSV file, in the format of --export.",
     ),
-    with_argument("to-datetime", "datetime", "To a time: YYYY-MM-DDThh:mm:ss.sss"),
-    with_argument("by-duration", "duration", "To so long ago: PnDTnHnMnS"),
-    flag("to-earliest", "To the earliest offset."),
-    flag("to-latest", "To the latest offset."),
-    flag("to-current", "To where they are."),
-    with_argument("shift-by", "number-of-offsets", "So many on, or back if it is negative."),
-    flag("members", "With --describe: the members."),
-    flag("verbose", "With --describe: more of it."),
-    flag("offsets", "With --describe: the offsets, as without it."),
+    with_argument(
+        "to-datetime",
+        "datetime",
+        "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
+    ),
+    with_argument(
+        "by-duration",
+        "duration",
+        "Reset to the offsets at this duration before now: PnDTnHnMnS",
+    ),
+    flag("to-earliest", "Reset to the earliest offset."),
+    flag("to-latest", "Reset to the latest offset."),
+    flag("to-current", "Reset to the current offset."),
+    with_argument(
+        "shift-by",
+        "number-of-offsets",
+        "Shift the offsets by this amount, which may be negative.",
+    ),
+    flag("members", "With --describe: show the members."),
+    flag("verbose", "With --describe: show more detail."),
+    flag("offsets", "With --describe: show the offsets (the default)."),
     OptionSpec {
         name: "state",
         argument: Argument::Optional("String"),
-        about: "With --describe the state; with --list the states, or only groups in some.",
+        about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
     OptionSpec {
         name: "type",
         argument: Argument::Optional("String"),
-        about: "With --list: the types, or only groups of some.",
+        about: "With --list: show group types, or list only groups of the given types.",
     },
-    with_argument("validate-regex", "regex", "Say whether a regular expression is one of RE2."),
+    with_argument(
+        "validate-regex",
+        "regex",
+        "Check whether a regular expression is valid RE2 syntax.",
+    ),
 ];
 
 const ACTIONS: [&str; 6] =
@@ -80,7 +100,7 @@ pub(super) const SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-/// Partitions by topic, in order.
+/// A list of topic-partitions.
 pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 
 /// Runs the tool.
@@ -115,7 +135,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 pub(super) const ILLEGAL: &str = "java.lang.IllegalArgumentException";
 
-/// Options that only some actions allow.
+/// Rejects options that are not available with the selected action.
 pub(super) fn available(options: Options) -> Result<Options, String> {
     let of = [
         ("members", &["describe"][..]),
@@ -242,7 +262,7 @@ async fn act(options: &Options) -> ToolResult<()> {
     done
 }
 
-/// An error in the format of this tool.
+/// Prints an error in this tool's format.
 pub(super) fn error(text: &str) {
     print_line(&format!("\nError: {text}"));
 }
@@ -275,7 +295,7 @@ async fn chosen(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     Ok(options.all("group").into_iter().map(str::to_owned).collect())
 }
 
-/// Like [`chosen`], each group once, in the order of Kafka's tool.
+/// Like [`chosen`], but deduplicated and in the order that Kafka's tool uses.
 async fn chosen_once(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     let mut groups = chosen(admin, options).await?;
     let mut seen = HashSet::new();
@@ -372,7 +392,7 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// `arguments` are topics, or `topic:0,1`.
+/// Deletes a group's committed offsets. Each of `arguments` is a topic, or `topic:0,1`.
 pub(super) async fn delete_offsets(
     admin: &Admin,
     group: &str,

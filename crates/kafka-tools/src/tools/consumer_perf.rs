@@ -1,4 +1,5 @@
-//! `kafka-consumer-perf-test`. Unlike Kafka's it verifies checksums, and leaves the socket's buffer to the system.
+//! `kafka-consumer-perf-test`. Unlike Kafka's tool, it verifies checksums and leaves the socket buffer size to the
+//! operating system.
 
 use std::time::Duration;
 
@@ -12,39 +13,51 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_line, print_metrics};
 
 pub(crate) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "brokers", "Brokers to connect to."),
-    with_argument("topic", "topic", "Topic to read."),
-    with_argument("include", "expression", "Reads the topics that match."),
-    with_argument("num-records", "count", "Ends after so many records."),
-    with_argument("messages", "count", "Older name of --num-records."),
-    with_argument("group", "id", "Group to join; a new one by default."),
+    with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
+    with_argument("topic", "topic", "The topic to consume from."),
+    with_argument(
+        "include",
+        "expression",
+        "A regular expression that selects the topics to consume from.",
+    ),
+    with_argument("num-records", "count", "Exit after consuming this many records."),
+    with_argument("messages", "count", "(Deprecated) Use --num-records."),
+    with_argument("group", "id", "The group to join; a new group by default."),
     with_argument(
         "fetch-size",
         "bytes",
-        "Most bytes of a partition in a fetch; 1048576 by default.",
+        "Maximum bytes per partition in a fetch; 1048576 by default.",
     ),
     with_argument("socket-buffer-size", "bytes", "Has no effect."),
-    with_argument("command-property", "key=value", "A setting of the consumer."),
-    with_argument("command-config", "file", "Settings of the consumer."),
-    with_argument("consumer.config", "file", "Older name of --command-config."),
-    with_argument("timeout", "ms", "Ends if no record comes for so long; 10000 by default."),
-    with_argument("reporting-interval", "ms", "Time between detailed lines; 5000 by default."),
-    with_argument("date-format", "pattern", "As Java's SimpleDateFormat."),
-    flag("from-latest", "Begins at the end if the group has no offset."),
-    flag("show-detailed-stats", "Prints a line for each interval instead of one at the end."),
-    flag("hide-header", "Leaves out the header."),
-    flag("print-metrics", "Prints the consumer's totals at the end."),
-    flag("help", "Prints this text."),
-    flag("version", "Prints the version."),
+    with_argument("command-property", "key=value", "A consumer config."),
+    with_argument("command-config", "file", "A properties file with consumer configs."),
+    with_argument("consumer.config", "file", "(Deprecated) Use --command-config."),
+    with_argument("timeout", "ms", "Exit if no record arrives within this time; 10000 by default."),
+    with_argument(
+        "reporting-interval",
+        "ms",
+        "The interval of --show-detailed-stats; 5000 by default.",
+    ),
+    with_argument(
+        "date-format",
+        "pattern",
+        "The timestamp format, as a Java SimpleDateFormat pattern.",
+    ),
+    flag("from-latest", "Start at the latest offset if the group has no committed offset."),
+    flag("show-detailed-stats", "Print statistics for each interval instead of once at the end."),
+    flag("hide-header", "Do not print the header line."),
+    flag("print-metrics", "Print the consumer's metrics at the end."),
+    flag("help", "Print usage information."),
+    flag("version", "Print the version."),
 ];
 
-/// What was read until a time; times are milliseconds.
+/// Cumulative consumption up to `time`. Times are in milliseconds.
 #[derive(Clone, Copy, Default)]
 struct Totals {
     time: i64,
     records: u64,
     bytes: usize,
-    /// Time without partitions.
+    /// Time spent without assigned partitions.
     joining: i64,
 }
 

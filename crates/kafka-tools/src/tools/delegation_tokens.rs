@@ -25,27 +25,42 @@ const LIFE: &str = "max-life-time-period";
 const RENEWAL: &str = "renew-time-period";
 const EXPIRY: &str = "expiry-time-period";
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "String", "REQUIRED: where the cluster is."),
-    with_argument("command-config", "String", "REQUIRED: a file with the client's login."),
+    with_argument("bootstrap-server", "String", "REQUIRED: the brokers to connect to."),
+    with_argument(
+        "command-config",
+        "String",
+        "REQUIRED: a properties file with the client's authentication configs.",
+    ),
     flag("create", "Create a token."),
-    flag("renew", "Move the end of a token further away."),
-    flag("expire", "End a token sooner."),
-    flag("describe", "Show the tokens that you may see, or those of --owner-principal."),
+    flag("renew", "Renew a token, extending its expiry time."),
+    flag("expire", "Expire a token early."),
+    flag(
+        "describe",
+        "Show the tokens that you are authorized to describe, or those of --owner-principal.",
+    ),
     with_argument(OWNER, "String", "The owner, as User:NAME."),
-    with_argument(RENEWER, "String", "A user who may renew it, as User:NAME."),
+    with_argument(RENEWER, "String", "A user who may renew the token, as User:NAME."),
     with_argument(
         LIFE,
         "Long",
-        "Milliseconds after which no renewal helps; -1: the broker's limit.",
+        "The maximum lifetime in milliseconds, including renewals; -1 uses the broker's limit.",
     ),
-    with_argument(RENEWAL, "Long", "Milliseconds from now; -1: the broker's default."),
-    with_argument(EXPIRY, "Long", "Milliseconds from now; -1: at once."),
-    with_argument("hmac", "String", "The token's password."),
+    with_argument(
+        RENEWAL,
+        "Long",
+        "The new expiry time in milliseconds from now; -1 uses the broker's default.",
+    ),
+    with_argument(
+        EXPIRY,
+        "Long",
+        "The new expiry time in milliseconds from now; -1 expires the token immediately.",
+    ),
+    with_argument("hmac", "String", "The token's HMAC, in base64."),
 ];
 
-/// Each action, the options that it needs, and those that it refuses.
+/// Each action with its required and its disallowed options.
 const ACTIONS: [(&str, &[&str], &[&str]); 4] = [
     ("create", &[LIFE], &["hmac", RENEWAL, EXPIRY]),
     ("renew", &["hmac", RENEWAL], &[RENEWER, LIFE, EXPIRY, OWNER]),
@@ -132,7 +147,7 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
         principal_type: one.kind().into(),
         principal_name: one.name().into(),
     };
-    // Kafka's tool sends an empty list, which finds no token, although its help promises all.
+    // Kafka's tool sends an empty list, which matches no tokens, although its help says that all are listed.
     let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
     let found = client
         .any(&DescribeDelegationTokenRequest { owners })
@@ -163,7 +178,8 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// `renew` and `expire`. Kafka's tool repeats the token's password; this one keeps it out of the logs of scripts.
+/// Handles `--renew` and `--expire`. Kafka's tool echoes the token's HMAC; this one hides it to keep it out of script
+/// logs.
 async fn move_end(client: &Client, options: &Options, action: &str) -> ToolResult<()> {
     let period: i64 = options.number(RENEWAL)?.or(options.number(EXPIRY)?).unwrap_or(-1);
     print_line(&format!(

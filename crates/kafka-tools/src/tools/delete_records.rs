@@ -14,12 +14,12 @@ use crate::json_file::{Document, FileError};
 use crate::missing_topics::hint_missing;
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
         "server(s) to use for bootstrapping",
-        "REQUIRED: where the cluster is.",
+        "REQUIRED: the brokers to connect to.",
     ),
     with_argument(
         "offset-json-file",
@@ -30,7 +30,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "command-config",
         "command config property file path",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
 ];
 
@@ -69,7 +69,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         };
         let mut left = BTreeMap::new();
         for index in indexes {
-            // One request for each partition, so that a missing partition does not affect the others.
+            // Send one request per partition, so that a missing partition does not affect the others.
             let one = BTreeMap::from([(index, before.get(&index).copied().flatten())]);
             let done = match admin.delete_records(&topic, &one).await {
                 Ok(mut done) => done.remove(&index).map(|result| result.map_err(EarlyExit::from)),
@@ -97,7 +97,7 @@ fn failed(message: impl Into<String>) -> EarlyExit {
 
 type Wanted = BTreeMap<String, BTreeMap<PartitionIndex, Option<Offset>>>;
 
-/// The offsets of a file, by partition; -1 means all records.
+/// Parses the file's offsets by partition; -1 means all records.
 fn wanted(document: &Document) -> ToolResult<Wanted> {
     let value = &document.value;
     match value.get("version").map(|version| number(version, "Integer")).transpose()? {
@@ -126,7 +126,7 @@ fn wanted(document: &Document) -> ToolResult<Wanted> {
     Ok(wanted)
 }
 
-/// One element of the list.
+/// Parses one element of the `partitions` array.
 fn read(one: &Value) -> ToolResult<(String, PartitionIndex, Option<Offset>)> {
     let field =
         |name: &str| one.get(name).ok_or_else(|| failed(format!("No such field exists: `{name}`")));

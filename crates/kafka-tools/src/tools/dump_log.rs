@@ -20,35 +20,38 @@ use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 use records::DumpOptions;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    flag("cluster-metadata-decoder", "The records are the cluster's metadata."),
-    flag("deep-iteration", "Shows records too; so do --print-data-log and the decoders."),
-    with_argument(
-        "files",
-        "file1, file2, ...",
-        "REQUIRED: files of logs and indexes, comma between them.",
+    flag("cluster-metadata-decoder", "Decode the records as cluster metadata."),
+    flag(
+        "deep-iteration",
+        "Print records as well as batches; implied by --print-data-log and the decoders.",
     ),
-    flag("index-sanity-check", "Only checks indexes as a start of the broker does."),
+    with_argument("files", "file1, file2, ...", "REQUIRED: comma-separated log and index files."),
+    flag("index-sanity-check", "Only run the index sanity check that the broker runs at startup."),
     OptionSpec {
         name: "key-decoder-class",
         argument: Argument::Optional("String"),
-        about: "How keys are shown: one of Kafka's own decoders, without a class strings.",
+        about: "The key decoder: one of Kafka's built-in decoders; StringDecoder by default.",
     },
-    with_argument("max-bytes", "Integer: size", "How much of a file is looked at."),
-    with_argument("max-message-size", "Integer: size", "How long the longest batch is."),
-    flag("offsets-decoder", "The records are those of __consumer_offsets."),
-    flag("print-data-log", "Shows keys and values too; so do the decoders."),
-    flag("remote-log-metadata-decoder", "Not available: there is no tiered storage."),
-    flag("share-group-state-decoder", "The records are those of __share_group_state."),
-    flag("skip-record-metadata", "Shows of records only keys and values."),
-    flag("transaction-log-decoder", "The records are those of __transaction_state."),
+    with_argument(
+        "max-bytes",
+        "Integer: size",
+        "The maximum number of bytes to read from each log file.",
+    ),
+    with_argument("max-message-size", "Integer: size", "The size of the largest batch."),
+    flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
+    flag("print-data-log", "Print keys and values; implied by the decoders."),
+    flag("remote-log-metadata-decoder", "Not supported: Ottla has no tiered storage."),
+    flag("share-group-state-decoder", "Decode the records as __share_group_state records."),
+    flag("skip-record-metadata", "Print only the key and value of each record."),
+    flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
     OptionSpec {
         name: "value-decoder-class",
         argument: Argument::Optional("String"),
-        about: "How values are shown, as --key-decoder-class.",
+        about: "The value decoder; see --key-decoder-class.",
     },
-    flag("verify-index-only", "Checks indexes without showing them."),
+    flag("verify-index-only", "Verify indexes without printing their entries."),
 ];
 
 static STORAGE_FILES: Table = Table::new(ottla_log::SCHEMA);
@@ -93,7 +96,7 @@ fn one(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<()
     }
 }
 
-/// Reads a file.
+/// Reads a file, reporting an error as an uncaught Java exception.
 pub(super) fn read(path: &Path) -> ToolResult<Bytes> {
     match fs::read(path) {
         Ok(bytes) => Ok(bytes.into()),
@@ -105,7 +108,7 @@ pub(super) fn read(path: &Path) -> ToolResult<Bytes> {
     }
 }
 
-/// The offset that a file's name begins with.
+/// Parses the base offset from a file name.
 pub(super) fn first_offset(path: &Path) -> ToolResult<i64> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let first = name.split('.').next().unwrap_or_default();
@@ -119,7 +122,7 @@ pub(super) fn whole(path: &Path) -> PathBuf {
     absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The file of the same segment with another ending.
+/// The path of the same segment's file with another extension.
 fn sibling(path: &Path, ending: &str) -> PathBuf {
     whole(path).with_extension(ending)
 }
@@ -166,7 +169,7 @@ fn index(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<
     Ok(())
 }
 
-/// The largest timestamp and the last offset of each batch, or of the first only.
+/// The max timestamp and last offset of each batch, or of only the first batch.
 fn batches(log: &Bytes, first: bool) -> Vec<(i64, i64)> {
     let mut found = Vec::new();
     let _ = ottla_console::segment_file::walk_batches(log.clone(), |_, batch, _| {
@@ -307,7 +310,7 @@ fn aborted(path: &Path) -> ToolResult<()> {
     Ok(())
 }
 
-/// Problems of the files, printed after all have been read.
+/// Inconsistencies found in the files, printed after all files have been read.
 #[derive(Debug, Default)]
 struct Problems {
     indexes: Vec<(&'static str, String, Vec<String>)>,

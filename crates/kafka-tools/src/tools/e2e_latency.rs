@@ -1,5 +1,5 @@
-//! `kafka-e2e-latency`: one record at a time, from the producer to the consumer. Its fetches wait at the broker, where
-//! Kafka's tool asks again and again.
+//! `kafka-e2e-latency`: measures producer-to-consumer latency, one record at a time. Its fetches long-poll at the
+//! broker, whereas Kafka's tool busy-polls.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +13,28 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::latencies::Latencies;
 use crate::output::print_line;
 
-/// The first six may also be given without their names, in this order.
+/// The tool's options. The first six may also be given as positional arguments, in this order.
 pub(crate) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "brokers", "Brokers to connect to."),
-    with_argument("topic", "topic", "Topic that no other client writes to; made if it is missing."),
-    with_argument("num-records", "count", "Number of records."),
+    with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
+    with_argument(
+        "topic",
+        "topic",
+        "A topic that no other client writes to; created if it does not exist.",
+    ),
+    with_argument("num-records", "count", "The number of records to send."),
     with_argument("producer-acks", "acks", "1 or all."),
-    with_argument("record-size", "bytes", "Size of a value."),
-    with_argument("command-config", "file", "Settings of the clients."),
-    with_argument("record-key-size", "bytes", "Size of a key."),
-    with_argument("num-headers", "count", "Headers of a record."),
-    with_argument("record-header-key-size", "bytes", "Size of a header's key."),
-    with_argument("record-header-size", "bytes", "Size of a header's value; -1 for none."),
-    flag("help", "Prints this text."),
-    flag("version", "Prints the version."),
+    with_argument("record-size", "bytes", "The size of each record value."),
+    with_argument("command-config", "file", "A properties file with client configs."),
+    with_argument("record-key-size", "bytes", "The size of each record key."),
+    with_argument("num-headers", "count", "The number of headers per record."),
+    with_argument("record-header-key-size", "bytes", "The size of each header key."),
+    with_argument(
+        "record-header-size",
+        "bytes",
+        "The size of each header value; -1 for a null value.",
+    ),
+    flag("help", "Print usage information."),
+    flag("version", "Print the version."),
 ];
 
 const POLL_MAX: Duration = Duration::from_secs(60);

@@ -12,11 +12,12 @@ use crate::feature_levels::{self, Unknown};
 use crate::java::hash_order;
 use crate::output::print_line;
 
-const METADATA: Argument = text(&["--metadata"], "The metadata version; going away.");
-const RELEASE: Argument = text(&["--release-version"], "The levels of this release.");
-const FEATURE: Argument = text(&["--feature"], "A level, feature=level; may be there repeatedly.");
-const DRY_RUN: Argument = flag(&["--dry-run"], "Only say whether it can be done.");
-const UNSAFE: Argument = flag(&["--unsafe"], "Even if metadata are lost.");
+const METADATA: Argument = text(&["--metadata"], "The metadata version; deprecated.");
+const RELEASE: Argument = text(&["--release-version"], "Use the feature levels of this release.");
+const FEATURE: Argument =
+    text(&["--feature"], "A feature level, as feature=level; may be repeated.");
+const DRY_RUN: Argument = flag(&["--dry-run"], "Validate the change without applying it.");
+const UNSAFE: Argument = flag(&["--unsafe"], "Downgrade even if metadata may be lost.");
 
 const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
     Level { name, about, arguments, exclusive: &[], one_required: false }
@@ -27,24 +28,36 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-features",
         about: "This tool manages feature flags in Kafka.",
         arguments: &[
-            text(&["--bootstrap-server"], "Brokers to begin with."),
-            text(&["--bootstrap-controller"], "Or controllers."),
-            text(&["--command-config"], "A file with settings of the client."),
+            text(&["--bootstrap-server"], "The brokers to connect to."),
+            text(&["--bootstrap-controller"], "The controllers to connect to."),
+            text(&["--command-config"], "A properties file with admin client configs."),
         ],
         exclusive: &["bootstrap-server", "bootstrap-controller"],
         one_required: false,
     },
     commands: &[
-        command("describe", "Shows levels.", &[number(&["--node-id"], "The node to ask.")]),
-        command("upgrade", "Raises levels.", &[METADATA, RELEASE, FEATURE, DRY_RUN]),
-        command("downgrade", "Lowers levels.", &[METADATA, RELEASE, FEATURE, UNSAFE, DRY_RUN]),
+        command(
+            "describe",
+            "Show the supported and finalized feature levels.",
+            &[number(&["--node-id"], "The node to query.")],
+        ),
+        command("upgrade", "Upgrade feature levels.", &[METADATA, RELEASE, FEATURE, DRY_RUN]),
+        command(
+            "downgrade",
+            "Downgrade feature levels.",
+            &[METADATA, RELEASE, FEATURE, UNSAFE, DRY_RUN],
+        ),
         command(
             "disable",
-            "Lowers levels to zero.",
-            &[text(&["--feature"], "A feature; may be there repeatedly."), UNSAFE, DRY_RUN],
+            "Disable features by downgrading them to level 0.",
+            &[text(&["--feature"], "A feature to disable; may be repeated."), UNSAFE, DRY_RUN],
         ),
-        command("version-mapping", "Shows the levels of a release.", &[RELEASE]),
-        command("feature-dependencies", "Shows what levels need.", &[required(FEATURE)]),
+        command("version-mapping", "Show the feature levels of a release.", &[RELEASE]),
+        command(
+            "feature-dependencies",
+            "Show the dependencies of feature levels.",
+            &[required(FEATURE)],
+        ),
     ],
 };
 
@@ -171,7 +184,7 @@ fn shown(offered: &ApiVersionsResponse) -> String {
     lines.join("\n")
 }
 
-/// The new levels.
+/// The requested feature levels, by feature name.
 #[derive(Debug, Default)]
 struct Updates(Vec<(String, i16)>);
 
@@ -199,7 +212,7 @@ impl Updates {
         if updates.iter().any(|(name, _)| name.trim().is_empty()) {
             return Err(EarlyExit::stderr("Provided feature can not be empty."));
         }
-        // In the order of Kafka's tool, since the broker reports only the first error.
+        // Use the same order as Kafka's tool, since the broker reports only the first error.
         hash_order(updates, 16, |(name, _)| name);
         let levels: Vec<_> = updates.iter().map(|(name, level)| (name.as_str(), *level)).collect();
         let how = match operation {
@@ -249,7 +262,7 @@ fn outcome(operation: &str, dry: bool, name: &str, level: i16, failed: Option<&s
     }
 }
 
-/// The levels in the options of an upgrade or downgrade.
+/// Collects the feature updates from the options of `upgrade` or `downgrade`.
 fn wanted(words: &Words) -> ToolResult<Updates> {
     let (metadata, features) = (words.one("metadata"), words.all("feature"));
     let upgrade = words.command == "upgrade";

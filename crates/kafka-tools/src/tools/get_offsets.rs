@@ -14,28 +14,28 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing;
 use crate::output::{print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
         "HOST1:PORT1,...,HOST3:PORT3",
-        "REQUIRED: where the cluster is.",
+        "REQUIRED: the brokers to connect to.",
     ),
     with_argument(
         "topic-partitions",
         "topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3",
-        "Topics, by regular expressions, and their partitions: a number, or a range without its end.",
+        "Topic regular expressions, each with an optional partition or partition range; a range's end is exclusive.",
     ),
-    with_argument("topic", "topic", "The topics, by a regular expression."),
-    with_argument("partitions", "partition ids", "The partitions, comma between them."),
+    with_argument("topic", "topic", "A regular expression that selects the topics."),
+    with_argument("partitions", "partition ids", "Comma-separated partition ids."),
     with_argument(
         "time",
         "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or earliest-local \
          / -5 or latest-tiered / -6 or earliest-pending-upload",
-        "Which offset; by default the latest.",
+        "Get the offsets for this timestamp or special value; latest by default.",
     ),
-    with_argument("command-config", "config file", "A file with settings of the client."),
-    flag("exclude-internal-topics", "Leave out internal topics."),
+    with_argument("command-config", "config file", "A properties file with admin client configs."),
+    flag("exclude-internal-topics", "Exclude internal topics."),
 ];
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";

@@ -1,4 +1,4 @@
-//! What `kafka-share-groups` and `kafka-streams-groups` do alike: they list and delete the groups of one kind.
+//! Code shared by `kafka-share-groups` and `kafka-streams-groups`: listing and deleting the groups of one type.
 
 use ottla_client::{Admin, GroupListing};
 use ottla_types::ErrorCode;
@@ -9,23 +9,23 @@ use crate::java::hash_order;
 use crate::joptsimple::Options;
 use crate::output::{capitalized, print_line};
 
-/// A kind of groups.
+/// A group type.
 pub(super) struct Kind {
-    /// As ListGroups names it.
+    /// The type's name in ListGroups.
     pub(super) name: &'static str,
     pub(super) states: &'static [&'static str],
-    /// What Kafka's tool says of an id that is no such group.
+    /// How Kafka's tool describes a group id that is not of this type.
     pub(super) other: &'static str,
 }
 
-/// Ids in apostrophes, in the order of Kafka's tools.
+/// Joins the ids, each in single quotes, in the order that Kafka's tools use.
 pub(super) fn quoted(ids: &[String]) -> String {
     let mut ids = ids.to_vec();
     hash_order(&mut ids, 16, |id| id);
     Vec::from_iter(ids.iter().map(|id| format!("'{id}'"))).join(", ")
 }
 
-/// Cells that are padded to these widths; one without a width is as it is.
+/// Formats a table row, padding each cell to its width. Cells beyond `widths` are not padded.
 pub(super) fn padded(widths: &[usize], cells: &[&str]) -> String {
     let cell = |(at, cell): (usize, &&str)| {
         format!("{cell:<width$}", width = widths.get(at).copied().unwrap_or(0))
@@ -33,12 +33,12 @@ pub(super) fn padded(widths: &[usize], cells: &[&str]) -> String {
     Vec::from_iter(cells.iter().enumerate().map(cell)).join(" ")
 }
 
-/// The width of a column of names.
+/// The width of a column that holds these names; at least 15.
 pub(super) fn widest<'a>(names: impl IntoIterator<Item = &'a String>) -> usize {
     names.into_iter().map(String::len).max().unwrap_or(0).max(15)
 }
 
-/// A value, or a dash.
+/// Formats a value, or a dash if it is absent.
 pub(super) fn shown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |it| it.to_string())
 }
@@ -59,7 +59,7 @@ impl Kind {
         Ok(options.all("group").into_iter().map(str::to_owned).collect())
     }
 
-    /// The exception of a description that has not found the group.
+    /// The exception for a group that a describe call did not find.
     pub(super) async fn not_found(&self, admin: &Admin, id: &str) -> EarlyExit {
         let text = match admin.list_groups().await.is_ok_and(|all| all.iter().any(|it| it.id == id))
         {
@@ -92,7 +92,8 @@ impl Kind {
         Ok(())
     }
 
-    /// Deletes the groups that are empty and of this kind; returns them. `end` follows the list of those after failures.
+    /// Deletes those of the groups that are empty and of this type, and returns their ids. After a partial failure,
+    /// `end` is appended to the printed list of deleted groups.
     pub(super) async fn delete(
         &self,
         admin: &Admin,

@@ -9,13 +9,17 @@ use crate::java::hash_order;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{capitalized, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
     flag("list", "List the groups."),
     with_argument(
@@ -23,8 +27,11 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "type",
         "Only groups of this type: classic, consumer, share or streams.",
     ),
-    with_argument("protocol", "protocol", "Only groups of this protocol."),
-    flag("consumer", "Only groups of consumers, of either type, also those without members."),
+    with_argument("protocol", "protocol", "Only groups with this protocol type."),
+    flag(
+        "consumer",
+        "Only consumer groups of either type, including simple groups that only commit offsets.",
+    ),
     flag("share", "Only share groups."),
     flag("streams", "Only streams groups."),
 ];

@@ -1,4 +1,4 @@
-//! `kafka-jmx`. A node has no Java RMI, so the MBeans come from its `/jolokia/`.
+//! `kafka-jmx`. Ottla has no Java RMI, so MBeans are read from the node's `/jolokia/` endpoint.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,34 +15,42 @@ use crate::java_time::{local, now, strftime};
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_bytes;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("object-name", "name", "An MBean or a pattern; may be repeated. All by default."),
-    with_argument("attributes", "name", "Only these attributes, with commas between them."),
+    with_argument(
+        "object-name",
+        "name",
+        "An MBean name or pattern; may be repeated. All MBeans by default.",
+    ),
+    with_argument("attributes", "name", "Comma-separated attributes to report."),
     with_argument(
         "reporting-interval",
         "ms",
-        "Time between two reports; 2000. With -1 there is one.",
+        "The interval between reports; 2000 by default. With -1, report once.",
     ),
     OptionSpec {
         name: "one-time",
         argument: Argument::Optional("one-time"),
         about: "Report once.",
     },
-    with_argument("date-format", "format", "Form of the time, as for Java's SimpleDateFormat."),
+    with_argument(
+        "date-format",
+        "format",
+        "The timestamp format, as a Java SimpleDateFormat pattern.",
+    ),
     with_argument(
         "jmx-url",
         "service-url",
-        "The node's ottla.http.listener, in a URL of JMX or HTTP.",
+        "The address of the node's ottla.http.listener, as a JMX or HTTP URL.",
     ),
     with_argument("report-format", "report-format", "original, properties, csv or tsv."),
-    with_argument("jmx-auth-prop", "jmx-auth-prop", "USER=PASSWORD of that listener."),
-    with_argument("jmx-ssl-enable", "ssl-enable", "true if that listener has a certificate."),
-    flag("wait", "Wait up to ten seconds until the MBeans exist."),
+    with_argument("jmx-auth-prop", "jmx-auth-prop", "USER=PASSWORD for the HTTP listener."),
+    with_argument("jmx-ssl-enable", "ssl-enable", "true if the HTTP listener uses TLS."),
+    flag("wait", "Wait up to ten seconds for the MBeans to appear."),
 ];
 
 const WAIT: Duration = Duration::from_secs(10);
-/// All MBeans of a node with a hundred thousand partitions fit.
+/// Large enough for all MBeans of a node with 100,000 partitions.
 const ANSWER_MAX: usize = 256 << 20;
 
 struct Query<'a> {
@@ -61,7 +69,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let form = options.one("report-format")?.unwrap_or_default().to_lowercase();
     let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
     let mut values = query.first(options.has("wait")).await?;
-    // Columns stay as they are when MBeans come and go.
+    // The columns stay fixed even if MBeans appear or disappear later.
     let keys: Vec<String> = ["time".to_owned()].into_iter().chain(values.keys().cloned()).collect();
     let mut head = format!("\"{}\"\n", keys.join("\",\""));
     loop {
@@ -96,7 +104,7 @@ impl<'a> Query<'a> {
             url.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
         let host = if address.starts_with(':') { "localhost" } else { "" };
         let scheme = if encrypted { "https" } else { "http" };
-        // Names keep the order of their keys, as Java prints them.
+        // Keep the key order in object names, as Java prints them.
         let url = format!("{scheme}://{host}{address}/jolokia/?canonicalNaming=false");
         let endpoint = ottla_client::identity_provider_with_crls(
             &url,
@@ -137,7 +145,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The values by `MBEAN:ATTRIBUTE`, and the names that match nothing.
+    /// Returns the values by `MBEAN:ATTRIBUTE`, and the object names that match no MBean.
     async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
         let failed = |why: String| {
             EarlyExit::stderr(format!(

@@ -15,24 +15,31 @@ use crate::json_file::{Document, FileError, array, operation, partition, partiti
 use crate::missing_topics::hint_missing;
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "host:port", "REQUIRED: where the cluster is."),
-    with_argument("admin.config", "config file", "The former name of --command-config."),
-    with_argument("command-config", "Config file", "A file with settings of the client."),
+    with_argument("bootstrap-server", "host:port", "REQUIRED: the brokers to connect to."),
+    with_argument("admin.config", "config file", "(Deprecated) Use --command-config."),
+    with_argument("command-config", "Config file", "A properties file with admin client configs."),
     with_argument(
         "path-to-json-file",
         "Path to JSON file",
         "A file with the partitions, such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1}]}.",
     ),
-    with_argument("topic", "topic name", "The topic of the one partition."),
-    with_argument("partition", "partition id", "The one partition; REQUIRED with --topic."),
-    flag("all-topic-partitions", "Every partition that needs an election of this type."),
+    with_argument("topic", "topic name", "The topic of the partition to elect a leader for."),
+    with_argument(
+        "partition",
+        "partition id",
+        "The partition to elect a leader for; REQUIRED with --topic.",
+    ),
+    flag(
+        "all-topic-partitions",
+        "Elect leaders for all partitions that need an election of this type.",
+    ),
     with_argument(
         "election-type",
         "election type",
-        "REQUIRED: preferred gives the leadership back to the first replica; unclean takes any live \
-         replica where there is no leader, and loses what it lacks.",
+        "REQUIRED: preferred moves leadership back to the first replica; unclean elects any live replica of a \
+         leaderless partition, which may lose data.",
     ),
 ];
 
@@ -161,7 +168,7 @@ fn of_file(path: &str) -> ToolResult<Vec<TopicPartition>> {
         return Err(operation("Replica election data is missing \"partitions\" field"));
     };
     partitions(&document, list).map_err(|exit| match exit {
-        // Kafka's tool wraps an error in the list in two exceptions.
+        // Kafka's tool wraps an error in the partition list in two exceptions.
         EarlyExit::Exception { class, message } if class.ends_with("JsonMappingException") => {
             let class_of_wrap = "java.lang.RuntimeException".to_owned();
             let message = format!("{class_of_wrap}: {class}: {message}");

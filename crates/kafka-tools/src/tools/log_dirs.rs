@@ -13,13 +13,21 @@ use crate::java::{hash_order, hash_order_by, partition_hash};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server(s)", "REQUIRED: where the cluster is."),
-    with_argument("command-config", "file", "A file with settings of the client."),
+    with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
+    with_argument("command-config", "file", "A properties file with admin client configs."),
     flag("describe", "Describe log directories."),
-    with_argument("topic-list", "topics", "These topics, comma between them; without it, all."),
-    with_argument("broker-list", "ids", "On these brokers, comma between them; without it, all."),
+    with_argument(
+        "topic-list",
+        "topics",
+        "Comma-separated topics to include; all topics by default.",
+    ),
+    with_argument(
+        "broker-list",
+        "ids",
+        "Comma-separated ids of the brokers to query; all brokers by default.",
+    ),
 ];
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
@@ -65,7 +73,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn shown(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     let order = |replica: &LogDirReplica| partition_hash(&replica.topic, replica.partition);
-    // The order is that of Kafka's tool, which puts the directories into a map twice: with all replicas, then with the
+    // Sort twice to match Kafka's tool, which puts the replicas into a hash map twice: first all of them, then only the
     // requested ones.
     let replicas = &mut directory.replicas;
     hash_order_by(replicas, 16, order);
@@ -100,7 +108,7 @@ fn brokers(words: &BTreeSet<String>) -> ToolResult<Vec<i32>> {
     Ok(int_order(numbers))
 }
 
-/// The order of a `HashSet<Integer>`.
+/// Sorts the numbers into `HashSet<Integer>` order.
 fn int_order(numbers: BTreeSet<i32>) -> Vec<i32> {
     let mut numbers: Vec<i32> = numbers.into_iter().collect();
     hash_order_by(&mut numbers, 16, |number| number.cast_unsigned());
@@ -122,7 +130,7 @@ mod tests {
         assert_eq!(comma(&numbers("2,1,,17").unwrap()), "1,17,2");
         assert!(numbers("").unwrap().is_empty());
         let Err(EarlyExit::Exception { message, .. }) = numbers("1,x") else {
-            panic!("x is no number")
+            panic!("expected an exception for a non-numeric id")
         };
         assert_eq!(message, "For input string: \"x\"");
     }

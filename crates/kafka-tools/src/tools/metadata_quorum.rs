@@ -11,7 +11,7 @@ use crate::connect::{Properties, admin, described};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::{print_line, print_tabbed};
 
-const DRY_RUN: Argument = flag(&["--dry-run"], "Only say what would be done.");
+const DRY_RUN: Argument = flag(&["--dry-run"], "Show what would be done without doing it.");
 
 const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
     Level { name, about, arguments, exclusive: &[], one_required: false }
@@ -22,9 +22,12 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-metadata-quorum",
         about: "This tool describes kraft metadata quorum status.",
         arguments: &[
-            text(&["--bootstrap-server"], "Brokers to begin with."),
-            text(&["--bootstrap-controller"], "Or controllers."),
-            text(&["--command-config"], "Settings of the client; of the controller to add, too."),
+            text(&["--bootstrap-server"], "The brokers to connect to."),
+            text(&["--bootstrap-controller"], "The controllers to connect to."),
+            text(
+                &["--command-config"],
+                "A properties file with admin client configs; for add-controller, the new controller's config file.",
+            ),
         ],
         exclusive: &["bootstrap-server", "bootstrap-controller"],
         one_required: true,
@@ -32,21 +35,24 @@ const GRAMMAR: Grammar = Grammar {
     commands: &[
         command(
             "describe",
-            "Shows the quorum.",
+            "Describe the metadata quorum.",
             &[
-                flag(&["--status"], "A summary."),
-                flag(&["--replication"], "How far each node is."),
-                flag(&["--human-readable"], "Times as durations."),
+                flag(&["--status"], "Show a summary of the quorum's status."),
+                flag(&["--replication"], "Show each node's replication progress."),
+                flag(&["--human-readable"], "Show timestamps as elapsed time."),
             ],
         ),
-        command("add-controller", "Gives a controller a vote.", &[DRY_RUN]),
+        command("add-controller", "Add a controller as a voter.", &[DRY_RUN]),
         command(
             "remove-controller",
-            "Takes a controller's vote away.",
+            "Remove a controller from the voters.",
             &[
-                // In the order in which Kafka's tool reports missing ones.
-                required(text(&["--controller-directory-id", "-d"], "Its directory id.")),
-                required(number(&["--controller-id", "-i"], "Its node id.")),
+                // In the order in which Kafka's tool reports missing arguments.
+                required(text(
+                    &["--controller-directory-id", "-d"],
+                    "The controller's directory id.",
+                )),
+                required(number(&["--controller-id", "-i"], "The controller's node id.")),
                 DRY_RUN,
             ],
         ),
@@ -253,7 +259,7 @@ async fn remove(admin: &Admin, controllers: bool, words: &Words) -> ToolResult<(
         described(admin, controllers).await.map_err(EarlyExit::in_future)?;
         admin.remove_voter(id, directory).await.map_err(EarlyExit::of_future)?;
     }
-    // Two spaces, as Kafka's own prints it.
+    // The trailing space gives two spaces in the output, as in Kafka's tool.
     let done = if dry { "DRY RUN of removing " } else { "Removed " };
     print_line(&format!("{done} KRaft controller {id} with directory id {directory}"));
     Ok(())

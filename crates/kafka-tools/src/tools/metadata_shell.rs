@@ -1,4 +1,4 @@
-//! `kafka-metadata-shell`: the metadata of a snapshot or a log as a tree of files. It takes no lock and changes nothing.
+//! `kafka-metadata-shell`: browses the metadata in a snapshot or log as a file tree. It is read-only and takes no lock.
 
 mod tree;
 
@@ -58,7 +58,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     }
 }
 
-/// Names and nodes from below the root down to a node.
+/// The names and nodes on the path from the root (exclusive) to a node.
 type Trail<'a> = Vec<(&'a str, &'a Node)>;
 
 struct Shell<'a> {
@@ -124,10 +124,10 @@ impl<'a> Shell<'a> {
         trail.last().copied().unwrap_or(("/", self.root))
     }
 
-    /// What a path matches; says so if that is nothing.
+    /// Resolves a path with globs to all matching nodes; prints an error if there are none.
     fn find(&self, command: &str, path: &str) -> Vec<Trail<'a>> {
         let mut start = if path.starts_with('/') { Vec::new() } else { self.here.clone() };
-        // As in Kafka, `..` takes back the part before it, whatever that matches.
+        // As in Kafka, `..` cancels the preceding path component, whatever that component matches.
         let mut parts = Vec::new();
         for part in path.split('/').filter(|part| !["", "."].contains(part)) {
             if part != ".." {

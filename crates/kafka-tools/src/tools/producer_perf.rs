@@ -1,4 +1,5 @@
-//! `kafka-producer-perf-test`, with the keys of Kafka 4.4. It ends with 1 if records have failed; Kafka's ends with 0.
+//! `kafka-producer-perf-test`, with the record key options of Kafka 4.4. It exits with 1 if any record failed, whereas
+//! Kafka's tool exits with 0.
 
 mod report;
 mod source;
@@ -24,35 +25,47 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-producer-perf-test",
         about: "Sends records, and prints throughput and latency.",
         arguments: &[
-            text(&["--bootstrap-server"], "brokers; overrides bootstrap.servers"),
-            required(text(&["--topic"], "topic to write to")),
-            required(text(&["--num-records"], "number of records")),
-            required(text(&["--throughput"], "records a second at most; -1 for no limit")),
-            number(&["--record-size"], "values are so many random letters"),
-            text(&["--payload-file"], "values are lines of this file, by chance"),
-            flag(&["--payload-monotonic"], "values are rising numbers"),
+            text(&["--bootstrap-server"], "brokers to connect to; overrides bootstrap.servers"),
+            required(text(&["--topic"], "topic to produce to")),
+            required(text(&["--num-records"], "number of records to send")),
+            required(text(&["--throughput"], "maximum records per second; -1 for no limit")),
+            number(&["--record-size"], "size of each value, filled with random letters"),
+            text(&["--payload-file"], "pick each value at random from the lines of this file"),
+            flag(&["--payload-monotonic"], "use increasing integers as values"),
             text(
                 &["--payload-delimiter"],
-                "expression that ends a value in the file; a new line by default",
+                "regular expression that separates values in the payload file; a newline by default",
             ),
-            text(&["--key-distribution"], "none, range (in turn) or random"),
-            number(&["--record-key-range"], "keys are numbers below this"),
-            text(&["--random-seed"], "seed of keys and values; 0 by default"),
+            text(&["--key-distribution"], "none, range (round-robin) or random"),
+            number(
+                &["--record-key-range"],
+                "keys are integers from 0 up to, but excluding, this number",
+            ),
+            text(&["--random-seed"], "seed for random keys and values; 0 by default"),
             Argument {
                 value: Value::Texts,
-                ..text(&["--command-property"], "settings of the producer, as key=value ...")
+                ..text(&["--command-property"], "producer configs, as key=value ...")
             },
             Argument {
                 value: Value::Texts,
-                ..text(&["--producer-props"], "older name of --command-property")
+                ..text(&["--producer-props"], "(deprecated) use --command-property")
             },
-            text(&["--command-config"], "file with settings of the producer"),
-            text(&["--producer.config"], "older name of --command-config"),
-            flag(&["--print-metrics"], "prints the producer's totals at the end"),
-            text(&["--transactional-id"], "sends in transactions with this id"),
-            text(&["--transaction-duration-ms"], "commits after this time; 3000 by default"),
-            text(&["--warmup-records"], "prints a second summary without so many first records"),
-            text(&["--reporting-interval"], "milliseconds between lines; 5000 by default"),
+            text(&["--command-config"], "properties file with producer configs"),
+            text(&["--producer.config"], "(deprecated) use --command-config"),
+            flag(&["--print-metrics"], "print the producer's metrics at the end"),
+            text(&["--transactional-id"], "send in transactions with this transactional id"),
+            text(
+                &["--transaction-duration-ms"],
+                "commit each transaction after this time; 3000 by default",
+            ),
+            text(
+                &["--warmup-records"],
+                "also print a steady-state summary that excludes this many initial records",
+            ),
+            text(
+                &["--reporting-interval"],
+                "milliseconds between progress reports; 5000 by default",
+            ),
         ],
         exclusive: &["record-size", "payload-file", "payload-monotonic"],
         one_required: true,
@@ -65,7 +78,7 @@ struct Setup {
     records: u64,
     warmup: u64,
     throughput: f64,
-    /// In milliseconds.
+    /// The duration of each transaction; `None` without transactions.
     transaction: Option<u64>,
 }
 

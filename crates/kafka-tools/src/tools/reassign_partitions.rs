@@ -1,7 +1,7 @@
 //! `kafka-reassign-partitions`.
 //!
-//! Its files are read and written in `plan`, limits on replication are set in `throttles`, and moves between
-//! directories are in `dirs`.
+//! `plan` reads and writes the JSON files, `throttles` sets replication throttles, and `dirs` moves replicas between
+//! log directories.
 
 mod dirs;
 mod plan;
@@ -28,25 +28,25 @@ use plan::{Plan, Replica};
 const SERVERS: &str = "Server(s) to use for bootstrapping";
 const CONTROLLERS: &str = "bootstrap controller to connect to";
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     flag(
         "verify",
-        "Say how far the reassignments of a file are; take limits away when all are done.",
+        "Show the status of the reassignments in a file, and remove the throttles once all have completed.",
     ),
-    flag("generate", "Propose where the partitions of topics could be; nothing is moved."),
-    flag("execute", "Begin the reassignments of a file."),
-    flag("cancel", "Give up the reassignments of a file that are under way."),
-    flag("list", "List all reassignments that are under way."),
+    flag("generate", "Propose a reassignment for the given topics without executing it."),
+    flag("execute", "Start the reassignments in a file."),
+    flag("cancel", "Cancel the active reassignments in a file."),
+    flag("list", "List all active reassignments."),
     OptionSpec {
         name: "bootstrap-server",
         argument: Argument::Optional(SERVERS),
-        about: "Where the cluster is.",
+        about: "The brokers to connect to.",
     },
     with_argument(
         "command-config",
         "Admin client property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
     with_argument(
         "reassignment-json-file",
@@ -59,27 +59,37 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "topics to reassign json file path",
         "A file such as {\"topics\": [{\"topic\": \"foo\"}], \"version\": 1}.",
     ),
-    with_argument("broker-list", "brokerlist", "The brokers for the topics, such as 0,1,2."),
+    with_argument(
+        "broker-list",
+        "brokerlist",
+        "The brokers to assign the topics to, such as 0,1,2.",
+    ),
     OptionSpec {
         name: "bootstrap-controller",
         argument: Argument::Optional(CONTROLLERS),
-        about: "A controller to ask instead, for --cancel and --list.",
+        about: "The controllers to connect to instead of brokers; only for --cancel and --list.",
     },
-    flag("disable-rack-aware", "Do not look at racks."),
-    with_argument("throttle", "throttle", "Most bytes in a second between brokers; at least 1024."),
+    flag("disable-rack-aware", "Disable rack-aware replica assignment."),
+    with_argument(
+        "throttle",
+        "throttle",
+        "Throttle replication between brokers to this many bytes per second; at least 1024.",
+    ),
     with_argument(
         "replica-alter-log-dirs-throttle",
         "replicaAlterLogDirsThrottle",
-        "Most bytes in a second between directories of a broker.",
+        "Throttle moves between a broker's log directories to this many bytes per second.",
     ),
-    with_argument(
-        "timeout",
-        "timeout",
-        "Milliseconds to wait until moves into directories can begin.",
+    with_argument("timeout", "timeout", "Milliseconds to wait for log directory moves to start."),
+    flag(
+        "additional",
+        "Start even if other reassignments are active; also changes their throttle.",
     ),
-    flag("additional", "Begin although others are under way; also changes the limits of those."),
-    flag("preserve-throttles", "Leave limits as they are."),
-    flag("disallow-replication-factor-change", "Refuse to change how many replicas there are."),
+    flag("preserve-throttles", "Do not change the throttles."),
+    flag(
+        "disallow-replication-factor-change",
+        "Reject reassignments that change the replication factor.",
+    ),
 ];
 
 const ACTIONS: [&str; 5] = ["generate", "execute", "verify", "cancel", "list"];
@@ -205,7 +215,7 @@ async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> ToolResult<()>
     Ok(())
 }
 
-/// The brokers of a partition; none if it does not exist.
+/// The current replicas of a partition; empty if it does not exist.
 async fn replicas_now(admin: &Admin, of: &TopicPartition) -> ToolResult<Vec<i32>> {
     let Some(topic) = topic(admin, &of.topic).await? else { return Ok(Vec::new()) };
     let count = topic.partitions.len();
@@ -228,7 +238,8 @@ async fn topic(admin: &Admin, name: &str) -> ToolResult<Option<TopicMetadata>> {
     }
 }
 
-/// The brokers of each partition of a topic; fails if one of the command's topics does not exist.
+/// The replicas of each partition of a topic. If the topic does not exist, prints hints for the missing topics among
+/// `all` and fails.
 async fn replicas_of(
     admin: &Admin,
     name: &str,
@@ -256,7 +267,7 @@ async fn live(admin: &Admin) -> ToolResult<BTreeMap<i32, Option<String>>> {
     Ok(nodes.map(|node| (node.id.to_wire(), node.rack)).collect())
 }
 
-/// Log directories of these replicas, on live brokers.
+/// The current log directories of these partitions' replicas on live brokers.
 async fn directories(
     admin: &Admin,
     partitions: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -328,7 +339,7 @@ fn usable(live: &BTreeMap<i32, Option<String>>, brokers: &[i32], racks: bool) ->
     Ok(usable)
 }
 
-/// New brokers for the partitions of a topic, with the replication factor of the first partition.
+/// Proposes new replicas for a topic's partitions, using the first partition's replication factor.
 fn propose(
     topic: &str,
     current: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -486,7 +497,7 @@ fn patience(options: &Options) -> ToolResult<Duration> {
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
-/// An error with a line for each rejected partition.
+/// One error line per rejected partition.
 fn refused(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
     let mut refused: Vec<(TopicPartition, String)> = outcomes
         .into_iter()
@@ -496,7 +507,7 @@ fn refused(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
     refused.into_iter().map(|(of, why)| format!("{of}: {why}")).collect()
 }
 
-/// An exception that the tool reports without the word "Error".
+/// An error that the tool prints without the "Error: " prefix.
 fn ended(text: impl Into<String>) -> EarlyExit {
     EarlyExit::stdout(text)
 }

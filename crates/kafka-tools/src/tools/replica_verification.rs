@@ -1,4 +1,4 @@
-//! `kafka-replica-verification`: reads every replica and compares the checksums of their batches, until it is stopped.
+//! `kafka-replica-verification`: fetches from every replica and compares their batch checksums, until it is stopped.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,29 +16,45 @@ use crate::java_time::{local, now};
 use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::output::{print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("broker-list", "host:port,...", "REQUIRED: where the cluster is."),
-    with_argument("command-config", "file", "A file with settings of the client."),
-    with_argument("fetch-size", "bytes", "Bytes of a partition in one request; 1048576."),
-    with_argument("max-wait-ms", "ms", "Pause when there is nothing new; 1000."),
-    with_argument("topics-include", "regex", "The topics; all by default."),
+    with_argument("broker-list", "host:port,...", "REQUIRED: the brokers to connect to."),
+    with_argument("command-config", "file", "A properties file with client configs."),
+    with_argument(
+        "fetch-size",
+        "bytes",
+        "Maximum bytes per partition in a fetch; 1048576 by default.",
+    ),
+    with_argument(
+        "max-wait-ms",
+        "ms",
+        "How long to wait when there are no new records; 1000 by default.",
+    ),
+    with_argument(
+        "topics-include",
+        "regex",
+        "A regular expression that selects the topics; all topics by default.",
+    ),
     with_argument(
         "time",
         "timestamp",
-        "Where to begin: a time, -1 the end (default), -2 the start.",
+        "Where to start: a timestamp, -1 for the latest offset (the default) or -2 for the earliest.",
     ),
-    with_argument("report-interval-ms", "ms", "Time between two lines about the lag; 30000."),
+    with_argument(
+        "report-interval-ms",
+        "ms",
+        "The interval between lag reports; 30000 by default.",
+    ),
 ];
 
-/// The last version of Fetch that names topics.
+/// The last Fetch version that identifies topics by name.
 const FETCH_BY_NAME: i16 = 12;
 
-/// How far a partition is verified.
+/// The verification progress of a partition.
 struct Progress {
     next: Offset,
     high_watermark: Offset,
-    /// Last offset and checksum of each batch that a replica has sent in this round.
+    /// The last offset and checksum of each batch that each replica returned in this round.
     replicas: BTreeMap<NodeId, Vec<(Offset, u32)>>,
 }
 
@@ -147,7 +163,7 @@ async fn starts(admin: &Admin, options: &Options) -> ToolResult<Partitions> {
     Ok(partitions)
 }
 
-/// Reads as a consumer, which followers serve too (KIP-392). A replica that refuses shows as lag.
+/// Fetches as a consumer, which followers also serve (KIP-392). A replica that returns an error shows up as lag.
 async fn fetch(
     admin: &Admin,
     broker: NodeId,
@@ -195,7 +211,8 @@ async fn fetch(
 }
 
 impl Progress {
-    /// Moves past the batches that all replicas have sent. After batches with other bounds nothing can be compared.
+    /// Compares the batches that all replicas have returned, and advances past them. Fails if batch boundaries differ,
+    /// since nothing after that can be compared.
     fn compare(&mut self, tell: &mut dyn FnMut(String)) -> ToolResult<()> {
         let sent: Vec<_> =
             self.replicas.iter_mut().map(|(id, batches)| (*id, std::mem::take(batches))).collect();

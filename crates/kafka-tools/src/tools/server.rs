@@ -1,4 +1,5 @@
-//! `kafka-server-start` and `kafka-server-stop`: `ottla server`, for scripts and units that were written for Kafka.
+//! `kafka-server-start` and `kafka-server-stop`: wrappers around `ottla server` for scripts and systemd units written
+//! for Kafka.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
@@ -10,7 +11,7 @@ use ottla_sys::{Notice, RunningProgram};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// Becomes the node, or with `-daemon` starts it in the background.
+/// Replaces this process with the server, or with `-daemon` starts the server in the background.
 pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     let in_background = arguments.first().is_some_and(|first| first == "-daemon");
     let arguments = arguments.get(usize::from(in_background)..).unwrap_or_default();
@@ -31,22 +32,23 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     let log = log.map_err(|error| {
         EarlyExit::stderr(format!("{}: {error}. LOG_DIR names another folder.", path.display()))
     })?;
-    // In a group of its own it gets no signal from the terminal.
+    // A separate process group keeps terminal signals away from the server.
     node.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     Ok(())
 }
 
-/// Kafka's `logs` beside the folder of the script; in the working directory if the shell has found it by `PATH`.
+/// Kafka's default log directory: `logs` next to the script's directory, or in the working directory if the script was
+/// found through `PATH`.
 fn beside_bin() -> PathBuf {
     let own = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let bin = own.parent().filter(|bin| !bin.as_os_str().is_empty());
     bin.map_or_else(|| "logs".into(), |bin| bin.join("../logs"))
 }
 
-/// Signals the nodes of this machine, or those with one id or role; it does not wait for their end.
+/// Signals all nodes on this machine, or only those with the given id or role. Does not wait for them to exit.
 pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     let filters = [("--node-id=", "node.id"), ("--process-role=", "process.roles")];
-    // Kafka's script passes over a mistyped filter, and stops all.
+    // Reject unknown arguments: Kafka's script ignores a mistyped filter and stops all nodes.
     if !arguments.iter().all(|word| filters.iter().any(|(option, _)| word.starts_with(option))) {
         return Err(EarlyExit::stdout(
             "USAGE: kafka-server-stop.sh [--node-id=ID | --process-role=ROLES]",
@@ -86,7 +88,7 @@ fn is_node(arguments: &[String]) -> bool {
     matches!(arguments, [program, command, ..] if Path::new(program).ends_with("ottla") && command == "server")
 }
 
-/// What the node's file and its `--override` set.
+/// A running node's configs, from its properties file and its `--override` arguments.
 fn settings(node: &RunningProgram) -> Properties {
     let words = || node.arguments.iter().skip(2);
     let file = words().map(|word| node.directory.join(word)).find(|path| path.is_file());

@@ -1,4 +1,5 @@
-//! `kafka-share-groups`: list, describe, delete, start offsets. Like Kafka's tool it exits with 0 after an error of the broker.
+//! `kafka-share-groups`: lists, describes and deletes share groups, and resets or deletes their start offsets. Like
+//! Kafka's tool, it exits with 0 after a broker error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,37 +15,49 @@ use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
-    with_argument("group", "share group", "The group; may be given several times."),
-    flag("all-groups", "All groups."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
+    with_argument("group", "share group", "The share group; may be repeated."),
+    flag("all-groups", "Apply to all groups."),
     flag("list", "List the groups."),
-    flag("describe", "Show groups and how far behind they are."),
-    flag("delete", "Delete groups without members."),
-    flag("reset-offsets", "Set the offsets of a group without members."),
-    flag("delete-offsets", "Delete offsets of a group."),
-    with_argument("timeout", "timeout (ms)", "How long each call may take; 30000 if not said."),
+    flag("describe", "Describe groups and show their lag."),
+    flag("delete", "Delete groups that have no active members."),
+    flag("reset-offsets", "Reset the start offsets of a group that has no active members."),
+    flag("delete-offsets", "Delete a group's offsets."),
+    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
-    flag("dry-run", "With --reset-offsets: only show what would be set."),
-    flag("execute", "With --reset-offsets: set the offsets."),
-    with_argument("to-datetime", "datetime", "To a time: YYYY-MM-DDThh:mm:ss.sss"),
-    flag("to-earliest", "To the earliest offset."),
-    flag("to-latest", "To the latest offset."),
-    flag("members", "With --describe: the members."),
-    flag("offsets", "With --describe: the offsets, as without it."),
-    flag("verbose", "With --describe: more of it."),
+    flag("dry-run", "With --reset-offsets: show the new offsets without applying them."),
+    flag("execute", "With --reset-offsets: apply the new offsets."),
+    with_argument(
+        "to-datetime",
+        "datetime",
+        "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
+    ),
+    flag("to-earliest", "Reset to the earliest offset."),
+    flag("to-latest", "Reset to the latest offset."),
+    flag("members", "With --describe: show the members."),
+    flag("offsets", "With --describe: show the offsets (the default)."),
+    flag("verbose", "With --describe: show more detail."),
     OptionSpec {
         name: "state",
         argument: Argument::Optional("String"),
-        about: "With --describe the state; with --list the states, or only groups in some.",
+        about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
-    with_argument("topic", "topic", "A topic; with --reset-offsets also topic:0,1."),
-    flag("all-topics", "All topics that the group has offsets in."),
+    with_argument(
+        "topic",
+        "topic",
+        "A topic; with --reset-offsets, topic:0,1 selects some of its partitions.",
+    ),
+    flag("all-topics", "Apply to all topics for which the group has offsets."),
 ];
 
 const KIND: Kind =
@@ -158,7 +171,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// Prints rows after an empty line, without the columns in `extra` unless it is verbose.
+/// Prints an empty line and then the rows. The columns in `extra` are only printed if `verbose` is set.
 fn table(widths: &[usize], rows: &[Vec<String>], extra: std::ops::Range<usize>, verbose: bool) {
     let is_shown = |at: &usize| verbose || !extra.contains(at);
     let widths =

@@ -1,6 +1,6 @@
 //! `kafka-storage`.
 //!
-//! Directories are formatted by the binary, which has the broker's code: see [`Disk`].
+//! The formatting itself is done by the binary, which contains the broker code: see [`Disk`].
 
 mod directories;
 
@@ -20,29 +20,29 @@ use crate::feature_levels::{self, Unknown};
 use crate::output::print_line;
 use directories::Found;
 
-/// Operations on directories that only the binary can do.
+/// The storage operations that need broker code, and that the binary therefore provides.
 pub trait Disk {
-    /// Checks the value of `--initial-controllers`.
+    /// Validates the value of `--initial-controllers`.
     ///
     /// # Errors
-    /// Why it is invalid.
+    /// Returns a message if the value is invalid.
     fn check_voters(&self, text: &str, config: &BrokerConfig) -> Result<(), String>;
 
     /// Formats one directory.
     ///
     /// # Errors
-    /// Why it failed.
+    /// Returns a message if formatting fails.
     fn format(&self, directory: &str, order: &FormatOrder) -> Result<(), String>;
 }
 
-/// The contents for formatting directories.
+/// The parameters for formatting a node's directories.
 #[derive(Clone, Debug)]
 pub struct FormatOrder {
     /// The node's configuration.
     pub config: BrokerConfig,
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Feature levels of a new cluster.
+    /// The bootstrap metadata of a new cluster: feature levels and SCRAM users.
     pub bootstrap: Bootstrap,
     /// The initial voters.
     pub voters: OrderedVoters,
@@ -53,17 +53,19 @@ pub struct FormatOrder {
 pub enum OrderedVoters {
     /// The static voters of `controller.quorum.voters`.
     Static,
-    /// This node alone.
+    /// Only this node (`--standalone`).
     Standalone,
-    /// These voters, in the format of the command line.
+    /// The voters given with `--initial-controllers`, unparsed.
     Initial(String),
-    /// Controllers that are formatted elsewhere.
+    /// No voters: the initial controllers are formatted on other nodes.
     None,
 }
 
-const CONFIG: Argument = required(text(&["--config", "-c"], "The configuration of the node."));
-const RELEASE: Argument = text(&["--release-version", "-r"], "The levels of this release.");
-const FEATURE: Argument = text(&["--feature", "-f"], "A level, feature=level; repeatable.");
+const CONFIG: Argument = required(text(&["--config", "-c"], "The node's config file."));
+const RELEASE: Argument =
+    text(&["--release-version", "-r"], "Use the feature levels of this release.");
+const FEATURE: Argument =
+    text(&["--feature", "-f"], "A feature level, as feature=level; may be repeated.");
 
 const fn command(
     name: &'static str,
@@ -77,29 +79,40 @@ const fn command(
 const GRAMMAR: Grammar = Grammar {
     tool: command("kafka-storage", "The Kafka storage tool.", &[], &[]),
     commands: &[
-        command("info", "Shows how directories are formatted.", &[CONFIG], &[]),
+        command("info", "Show information about the node's log directories.", &[CONFIG], &[]),
         command(
             "format",
-            "Formats the directories of a node.",
+            "Format the node's log directories.",
             &[
                 CONFIG,
-                required(text(&["--cluster-id", "-t"], "Id of the cluster.")),
+                required(text(&["--cluster-id", "-t"], "The cluster id.")),
                 text(
                     &["--add-scram", "-S"],
-                    "A SCRAM user, SCRAM-SHA-256=[name=...,password=...]; repeatable.",
+                    "A SCRAM credential to add, as SCRAM-SHA-256=[name=...,password=...]; may be repeated.",
                 ),
-                flag(&["--ignore-formatted", "-g"], "Leave alone what is formatted."),
+                flag(&["--ignore-formatted", "-g"], "Skip directories that are already formatted."),
                 RELEASE,
                 FEATURE,
-                flag(&["--standalone", "-s"], "This node is the only controller."),
-                flag(&["--no-initial-controllers", "-N"], "The first voters are others."),
-                text(&["--initial-controllers", "-I"], "id@host:port:directory-id, ..."),
+                flag(&["--standalone", "-s"], "Make this node the only initial controller."),
+                flag(
+                    &["--no-initial-controllers", "-N"],
+                    "Format without initial voters, to join an existing quorum.",
+                ),
+                text(
+                    &["--initial-controllers", "-I"],
+                    "The initial voters, as a comma-separated list of id@host:port:directory-id.",
+                ),
             ],
             &["standalone", "no-initial-controllers", "initial-controllers"],
         ),
-        command("version-mapping", "Shows the levels of a release.", &[RELEASE], &[]),
-        command("feature-dependencies", "Shows what levels need.", &[required(FEATURE)], &[]),
-        command("random-uuid", "Draws an id.", &[], &[]),
+        command("version-mapping", "Show the feature levels of a release.", &[RELEASE], &[]),
+        command(
+            "feature-dependencies",
+            "Show the dependencies of feature levels.",
+            &[required(FEATURE)],
+            &[],
+        ),
+        command("random-uuid", "Print a random UUID.", &[], &[]),
     ],
 };
 
@@ -126,7 +139,7 @@ pub(super) fn run(arguments: &[String], disk: &dyn Disk) -> ToolResult<()> {
     }
 }
 
-/// Replaces an argument `@file` by the lines of the file.
+/// Replaces each `@file` argument with the lines of that file.
 fn expanded(arguments: &[String]) -> Result<Vec<String>, Refused> {
     let mut words = Vec::new();
     for word in arguments {
@@ -146,7 +159,7 @@ const ILLEGAL: &str = "java.lang.IllegalArgumentException";
 
 fn configuration(words: &Words) -> ToolResult<BrokerConfig> {
     let path = words.one("config").unwrap_or_default();
-    // The same message as in the other tools for an unreadable file.
+    // Report an unreadable file with the same message as the other tools.
     let unread = |exit: EarlyExit| {
         exit.caught(|_, full| EarlyExit::stderr(format!("Exception in thread \"main\" {full}")))
     };
@@ -297,7 +310,7 @@ fn shown(bootstrap: &Bootstrap) -> String {
         0 < **level && ![METADATA_VERSION, "kraft.version"].contains(&name.as_str())
     });
     records.extend(others.map(|(name, level)| record(name, *level)));
-    // Kafka shows the salt and the keys too.
+    // Kafka also prints the salt and the keys; they are hidden here.
     records.extend(bootstrap.records().iter().filter_map(|record| match record.message() {
         MetadataRecord::UserScramCredential(user) => Some(format!(
             "ApiMessageAndVersion(UserScramCredentialRecord(name='{}', mechanism={}, \

@@ -1,4 +1,5 @@
-//! `kafka-streams-groups`: list, describe, delete, offsets, and the deletion of an application's internal topics.
+//! `kafka-streams-groups`: lists, describes and deletes streams groups, manages their offsets, and deletes an
+//! application's internal topics.
 
 mod describe;
 
@@ -19,59 +20,78 @@ use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
-    with_argument("group", "streams group", "The group; may be given several times."),
-    flag("all-groups", "All groups."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
+    with_argument("group", "streams group", "The streams group; may be repeated."),
+    flag("all-groups", "Apply to all groups."),
     flag("list", "List the groups."),
-    flag("describe", "Show groups and how far behind they are."),
-    flag("delete", "Delete groups without members."),
-    flag("reset-offsets", "Set the offsets of a group without members."),
-    flag("delete-offsets", "Delete offsets of a group."),
-    with_argument("timeout", "timeout (ms)", "How long each call may take; 30000 if not said."),
+    flag("describe", "Describe groups and show their lag."),
+    flag("delete", "Delete groups that have no active members."),
+    flag("reset-offsets", "Reset the offsets of a group that has no active members."),
+    flag("delete-offsets", "Delete a group's committed offsets."),
+    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
-    flag("dry-run", "With --reset-offsets: only show what would be set."),
-    flag("execute", "With --reset-offsets: set the offsets."),
-    with_argument("to-datetime", "datetime", "To a time: YYYY-MM-DDThh:mm:ss.sss"),
-    flag("to-earliest", "To the earliest offset."),
-    flag("to-latest", "To the latest offset."),
-    flag("members", "With --describe: the members."),
-    flag("offsets", "With --describe: the offsets, as without it."),
-    flag("verbose", "With --describe: more of it."),
+    flag("dry-run", "With --reset-offsets: show the new offsets without committing them."),
+    flag("execute", "With --reset-offsets: commit the new offsets."),
+    with_argument(
+        "to-datetime",
+        "datetime",
+        "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
+    ),
+    flag("to-earliest", "Reset to the earliest offset."),
+    flag("to-latest", "Reset to the latest offset."),
+    flag("members", "With --describe: show the members."),
+    flag("offsets", "With --describe: show the offsets (the default)."),
+    flag("verbose", "With --describe: show more detail."),
     OptionSpec {
         name: "state",
         argument: Argument::Optional("String"),
-        about: "With --describe the state; with --list the states, or only groups in some.",
+        about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
     with_argument(
         "input-topic",
         "topic",
         "An input topic, or topic:0,1 for some of its partitions.",
     ),
-    flag("all-input-topics", "All input topics that the group has offsets in."),
+    flag(
+        "all-input-topics",
+        "Apply to all input topics for which the group has committed offsets.",
+    ),
     flag("export", "With --reset-offsets: print CSV."),
-    with_argument("to-offset", "offset", "To this offset."),
+    with_argument("to-offset", "offset", "Reset to this offset."),
     with_argument(
         "from-file",
         "path to CSV file",
-        "To the offsets in a file, as --export prints them.",
+        "Reset to the offsets in a CSV file, in the format of --export.",
     ),
-    with_argument("by-duration", "duration", "To so long ago: PnDTnHnMnS"),
-    flag("to-current", "To where they are."),
-    with_argument("shift-by", "number-of-offsets", "So many on, or back if it is negative."),
+    with_argument(
+        "by-duration",
+        "duration",
+        "Reset to the offsets at this duration before now: PnDTnHnMnS",
+    ),
+    flag("to-current", "Reset to the current offset."),
+    with_argument(
+        "shift-by",
+        "number-of-offsets",
+        "Shift the offsets by this amount, which may be negative.",
+    ),
     with_argument(
         "delete-internal-topic",
         "String",
-        "With --reset-offsets --execute: delete this topic too.",
+        "With --reset-offsets --execute: also delete this internal topic.",
     ),
     flag(
         "delete-all-internal-topics",
-        "With --delete or --reset-offsets: delete changelogs and repartition topics too.",
+        "With --delete or --reset-offsets: also delete the changelog and repartition topics.",
     ),
 ];
 
@@ -198,7 +218,7 @@ async fn described(admin: &Admin, id: &str) -> ToolResult<StreamsGroup> {
     }
 }
 
-/// The partitions of source topics that the group has offsets in.
+/// The source topic partitions for which the group has committed offsets.
 async fn inputs(admin: &Admin, id: &str) -> ToolResult<Partitions> {
     let group = described(admin, id).await?;
     let is_source =
@@ -212,8 +232,8 @@ async fn inputs(admin: &Admin, id: &str) -> ToolResult<Partitions> {
         .collect())
 }
 
-/// Those that the application alone has made. A source topic may serve as a changelog, and a topic with another name
-/// may be shared.
+/// The internal topics that belong only to this application. Excludes source topics, which may double as changelogs,
+/// and topics that are not named like its internal topics, which may be shared.
 fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
     let (id, parts) = (&group.group.id, group.subtopologies.values());
     let all = BTreeSet::from_iter(
@@ -230,7 +250,7 @@ fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
     own
 }
 
-/// Returns why one of them is not deleted.
+/// Deletes the topics; returns the first error message, if any.
 async fn delete_topics(admin: &Admin, topics: &[&str]) -> Option<String> {
     let failure = match admin.delete_topics(topics).await {
         Ok(results) => results.into_iter().find_map(Result::err)?.into(),
@@ -240,7 +260,7 @@ async fn delete_topics(admin: &Admin, topics: &[&str]) -> Option<String> {
 }
 
 async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResult<()> {
-    // The topology is gone with the group.
+    // Describe the groups first, since the topology is deleted with the group.
     let mut groups = Vec::new();
     for id in ids.iter().filter(|_| with_topics) {
         groups.extend(admin.describe_streams_group(id).await.map_err(EarlyExit::of_future)?);

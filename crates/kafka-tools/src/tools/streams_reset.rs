@@ -1,4 +1,4 @@
-//! `kafka-streams-application-reset`: lets an application of Kafka Streams read its input again.
+//! `kafka-streams-application-reset`: resets a Kafka Streams application so that it reprocesses its input.
 
 use std::collections::BTreeMap;
 
@@ -16,37 +16,57 @@ use crate::java_time::{millis_of_date, millis_of_duration, now};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("application-id", "id", "REQUIRED: the application.id."),
     with_argument(
         "bootstrap-server",
         "server to connect to",
-        "Where the cluster is; localhost:9092.",
+        "The brokers to connect to; localhost:9092 by default.",
     ),
     with_argument(
         "input-topics",
         "list",
-        "Topics whose offsets are reset, by default to the earliest.",
+        "Topics whose offsets are reset; to the earliest offset by default.",
     ),
-    with_argument("intermediate-topics", "list", "Deprecated: topics whose offsets go to the end."),
-    with_argument("internal-topics", "list", "Delete only these of the internal topics."),
+    with_argument(
+        "intermediate-topics",
+        "list",
+        "(Deprecated) Topics whose offsets are moved to the end.",
+    ),
+    with_argument("internal-topics", "list", "Delete only these internal topics instead of all."),
     with_argument("to-offset", "Long", "Reset to this offset."),
-    with_argument("to-datetime", "String", "Reset to this time: YYYY-MM-DDThh:mm:ss.sss."),
-    with_argument("by-duration", "String", "Reset to so long ago: PnDTnHnMnS."),
-    flag("to-earliest", "Reset to the first record."),
-    flag("to-latest", "Reset to the end."),
-    with_argument("from-file", "String", "Reset to the lines TOPIC,PARTITION,OFFSET of a file."),
-    with_argument("shift-by", "number-of-offsets", "Move offsets by so many, also backwards."),
-    with_argument("config-file", "file name", "Deprecated name of --command-config."),
-    with_argument("command-config", "file name", "A file with settings of the client."),
-    flag("force", "Remove members that are left in the group. Stop all instances first."),
-    flag("dry-run", "Show what would be done, and change nothing."),
+    with_argument(
+        "to-datetime",
+        "String",
+        "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss.",
+    ),
+    with_argument(
+        "by-duration",
+        "String",
+        "Reset to the offsets at this duration before now: PnDTnHnMnS.",
+    ),
+    flag("to-earliest", "Reset to the earliest offset."),
+    flag("to-latest", "Reset to the latest offset."),
+    with_argument(
+        "from-file",
+        "String",
+        "Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET.",
+    ),
+    with_argument(
+        "shift-by",
+        "number-of-offsets",
+        "Shift the offsets by this amount, which may be negative.",
+    ),
+    with_argument("config-file", "file name", "(Deprecated) Use --command-config."),
+    with_argument("command-config", "file name", "A properties file with admin client configs."),
+    flag("force", "Remove any members still in the group. Stop all application instances first."),
+    flag("dry-run", "Show what would be done without changing anything."),
 ];
 
-const ABOUT: &str = "Resets the offsets of an application's input topics and deletes its internal topics for good: try \
-                     --dry-run first.\nOutput topics stay. Delete the local state of each instance yourself (state.dir), or \
-                     results will be wrong.";
+const ABOUT: &str = "Resets the offsets of an application's input topics and permanently deletes its internal topics; try \
+     --dry-run first.\nOutput topics are not changed. Delete each instance's local state (state.dir) yourself, \
+     or results will be wrong.";
 const TARGETS: [&str; 7] = [
     "to-offset",
     "to-datetime",
@@ -60,12 +80,12 @@ const TARGETS: [&str; 7] = [
 type Partition = (String, PartitionIndex);
 type Offsets = BTreeMap<Partition, Offset>;
 
-/// One run.
+/// The state of one application reset.
 struct Reset<'a> {
     admin: Admin,
     options: &'a Options,
     group: &'a str,
-    /// All topics, with their partitions.
+    /// All topics in the cluster, with their partitions.
     topics: BTreeMap<String, Vec<PartitionIndex>>,
 }
 
@@ -103,7 +123,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
         .collect();
     let reset =
         Reset { admin, options, group: options.one("application-id")?.unwrap_or_default(), topics };
-    // First, so that a wrong name changes nothing.
+    // Validate `--internal-topics` first, so that an invalid name fails before anything is changed.
     let (how, internal) = reset.internal_topics()?;
     reset.remove_members().await?;
     if options.has("dry-run") {
@@ -124,7 +144,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
 }
 
 impl Reset<'_> {
-    /// The topics that `--KIND-topics` names.
+    /// The topics given with `--<kind>-topics`.
     fn named(&self, kind: &str) -> Vec<&str> {
         let lists = self.options.all(&format!("{kind}-topics")).into_iter();
         lists.flat_map(|list| list.split(',')).filter(|name| !name.is_empty()).collect()
@@ -179,13 +199,13 @@ impl Reset<'_> {
         };
         let answer = self.admin.client().coordinator(group).await?.send(&request).await?;
         let codes = answer.members.iter().map(|one| one.error_code).chain([answer.error_code]);
-        // An unknown member has left meanwhile.
+        // UNKNOWN_MEMBER_ID means that the member has already left.
         codes
             .filter(|code| *code != ErrorCode::UnknownMemberId.code())
             .try_for_each(|code| refuse(code, None))
     }
 
-    /// Returns whether all named topics exist.
+    /// Prints the input and intermediate topics to reset; returns whether all of them exist.
     fn announce_topics(&self) -> bool {
         if self.options.has("intermediate-topics") {
             print_line(
@@ -245,7 +265,7 @@ impl Reset<'_> {
         Ok(())
     }
 
-    /// The new offsets of the input topics, which end at `ends`.
+    /// Computes the new offsets of the input topics, given their log end offsets `ends`.
     async fn targets(&self, ends: Offsets) -> ToolResult<Offsets> {
         let target = self.options.any_of(&TARGETS).unwrap_or_default();
         let text = self.options.one(target)?.unwrap_or_default();
@@ -341,7 +361,7 @@ fn in_java_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
     all
 }
 
-/// Whether Kafka Streams gives such a name to a topic of this application.
+/// Whether the name matches Kafka Streams' naming scheme for this application's internal topics.
 pub(super) fn is_internal_of(application: &str, topic: &str) -> bool {
     let named = [
         "-changelog",

@@ -20,54 +20,57 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing;
 use crate::output::print_line;
 
-/// Its options.
+/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "REQUIRED: where the cluster is."),
+    with_argument(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: the brokers to connect to.",
+    ),
     with_argument(
         "command-config",
         "command config property file",
-        "A file with settings of the client.",
+        "A properties file with admin client configs.",
     ),
     flag("list", "List the topics."),
     flag("create", "Create a topic."),
     flag("delete", "Delete topics."),
-    flag("alter", "Give topics more partitions. For configs there is kafka-configs."),
-    flag("describe", "Show topics in detail."),
-    with_argument("topic", "topic", "The topic; except with --create a regular expression."),
+    flag("alter", "Increase the number of partitions. To change configs, use kafka-configs."),
+    flag("describe", "Show the details of topics."),
+    with_argument("topic", "topic", "The topic; a regular expression, except with --create."),
     with_argument("topic-id", "topic-id", "The id of the topic to describe."),
-    with_argument(
-        "config",
-        "name=value",
-        "A config of the topic to create; may be given several times.",
-    ),
-    with_argument("delete-config", "name", "Does nothing any more."),
+    with_argument("config", "name=value", "A config for the new topic; may be repeated."),
+    with_argument("delete-config", "name", "No longer has any effect."),
     with_argument(
         "partitions",
         "# of partitions",
-        "How many partitions; by default as the cluster says.",
+        "The number of partitions; the cluster default if omitted.",
     ),
     with_argument(
         "replication-factor",
         "replication factor",
-        "How many replicas each partition has.",
+        "The number of replicas per partition.",
     ),
     with_argument(
         "replica-assignment",
         "broker_id_for_part1_replica1 : broker_id_for_part1_replica2 , ...",
-        "Which brokers have the replicas of each partition.",
+        "The brokers that host each partition's replicas.",
     ),
-    flag("under-replicated-partitions", "Describe only partitions that lack replicas."),
+    flag("under-replicated-partitions", "Describe only under-replicated partitions."),
     flag("unavailable-partitions", "Describe only partitions without a leader."),
     flag("under-min-isr-partitions", "Describe only partitions below min.insync.replicas."),
-    flag("at-min-isr-partitions", "Describe only partitions that just have min.insync.replicas."),
-    flag("topics-with-overrides", "Describe only topics that have configs of their own."),
-    flag("if-exists", "No error if there is no such topic."),
-    flag("if-not-exists", "No error if the topic to create is there already."),
-    flag("exclude-internal", "Leave out internal topics."),
+    flag(
+        "at-min-isr-partitions",
+        "Describe only partitions whose ISR size equals min.insync.replicas.",
+    ),
+    flag("topics-with-overrides", "Describe only topics that have config overrides."),
+    flag("if-exists", "Do not fail if the topic does not exist."),
+    flag("if-not-exists", "Do not fail if the topic already exists."),
+    flag("exclude-internal", "Exclude internal topics."),
     with_argument(
         "partition-size-limit-per-response",
         "maximum number of partitions per response",
-        "How many partitions to ask for at once.",
+        "The maximum number of partitions per DescribeTopicPartitions response.",
     ),
 ];
 
@@ -383,7 +386,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     let live: HashSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|node| node.id).collect();
     let limit = options.number("partition-size-limit-per-response")?.unwrap_or(2000);
-    // Some brokers do not support the request; topics are described without its data then.
+    // Some brokers do not support ListPartitionReassignments; describe the topics without reassignments in that case.
     let moving = admin.list_reassignments(None).await.unwrap_or_default();
     for name in &names {
         let topic = described(admin, name, limit).await?;
@@ -427,7 +430,7 @@ async fn described(
     Ok(whole)
 }
 
-/// A topic, and which of its details to print.
+/// Prints the `--describe` output for one topic.
 struct Shown<'a> {
     options: &'a Options,
     topic: &'a response::DescribeTopicPartitionsResponseTopic,
@@ -481,11 +484,11 @@ impl Shown<'_> {
         self.moving.iter().find(is_it)
     }
 
-    /// The replication factor, without replicas that a move is adding.
+    /// The replication factor, excluding replicas that a reassignment is adding.
     fn factor(&self, one: &response::DescribeTopicPartitionsResponsePartition) -> usize {
         let all = one.replica_nodes.len();
         let Some(moving) = self.moving(one) else { return all };
-        // The move may have ended between the two responses.
+        // The reassignment may have completed between the two responses.
         let changes = |id: &i32| {
             let ids = moving.adding.iter().chain(&moving.removing);
             ids.into_iter().any(|other| other.to_wire() == *id)

@@ -17,7 +17,8 @@ use crate::output::print_tabbed;
 
 const TOPIC: Argument = text(&["--topic"], "The topic.");
 const PARTITION: Argument = number(&["--partition"], "The partition.");
-const BROKER: Argument = number(&["--broker-id"], "Asks this broker instead of the leader.");
+const BROKER: Argument =
+    number(&["--broker-id"], "Query this broker instead of the partition leader.");
 
 const fn level(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
     Level { name, about, arguments, exclusive: &[], one_required: false }
@@ -26,58 +27,70 @@ const fn level(name: &'static str, about: &'static str, arguments: &'static [Arg
 const GRAMMAR: Grammar = Grammar {
     tool: level(
         "kafka-transactions.sh",
-        "Shows transactions, and ends those that hang.",
+        "Inspects transactions and aborts hanging ones.",
         &[
-            flag(&["--version", "-v"], "Prints the version."),
-            text(&["--command-config"], "A file with settings of the client."),
-            required(text(&["--bootstrap-server"], "Brokers to begin with.")),
+            flag(&["--version", "-v"], "Print the version."),
+            text(&["--command-config"], "A properties file with admin client configs."),
+            required(text(&["--bootstrap-server"], "The brokers to connect to.")),
         ],
     ),
     commands: &[
         level(
             "list",
-            "Lists transactional ids.",
+            "List transactions.",
             &[
-                text(&["--duration-filter"], "Only transactions older than these milliseconds."),
-                text(&["--transactional-id-pattern"], "Only ids that match this expression."),
+                text(
+                    &["--duration-filter"],
+                    "Only transactions that have been running for longer than this many milliseconds.",
+                ),
+                text(
+                    &["--transactional-id-pattern"],
+                    "Only transactional ids that match this regular expression.",
+                ),
             ],
         ),
         level(
             "describe",
-            "Shows a transactional id.",
-            &[required(text(&["--transactional-id"], "The id."))],
+            "Describe the state of a transactional id.",
+            &[required(text(&["--transactional-id"], "The transactional id."))],
         ),
         level(
             "describe-producers",
-            "Shows the producers of a partition.",
+            "Describe the active producers of a partition.",
             &[BROKER, required(TOPIC), required(PARTITION)],
         ),
         level(
             "abort",
-            "Aborts a transaction that hangs.",
+            "Abort a hanging transaction.",
             &[
                 required(TOPIC),
                 required(PARTITION),
-                text(&["--start-offset"], "Where the transaction begins."),
-                text(&["--producer-id"], "Or its producer, with both epochs."),
-                number(&["--producer-epoch"], "The producer's epoch."),
-                number(&["--coordinator-epoch"], "The coordinator's epoch."),
+                text(&["--start-offset"], "The start offset of the transaction."),
+                text(
+                    &["--producer-id"],
+                    "Instead of --start-offset: the producer id. Requires both epoch options.",
+                ),
+                number(&["--producer-epoch"], "The producer epoch."),
+                number(&["--coordinator-epoch"], "The coordinator epoch."),
             ],
         ),
         level(
             "find-hanging",
-            "Finds open transactions that no coordinator knows.",
+            "Find hanging transactions: open on a partition, but unknown to the coordinator.",
             &[
                 BROKER,
-                number(&["--max-transaction-timeout"], "Only those silent for these minutes; 15."),
+                number(
+                    &["--max-transaction-timeout"],
+                    "Only transactions with no write for this many minutes; 15 by default.",
+                ),
                 TOPIC,
                 PARTITION,
             ],
         ),
         level(
             "forceTerminateTransaction",
-            "Aborts a transaction and fences its producer.",
-            &[required(text(&["--transactionalId"], "The id."))],
+            "Abort a transaction and fence its producer.",
+            &[required(text(&["--transactionalId"], "The transactional id."))],
         ),
     ],
 };
@@ -279,7 +292,7 @@ async fn find_hanging(admin: &Admin, words: &Words) -> ToolResult<()> {
     Ok(())
 }
 
-/// The partitions of one topic or of all, as far as the broker has them.
+/// The partitions of `topic`, or of all topics. If `broker` is given, only those with a replica on it.
 async fn replicas(
     admin: &Admin,
     topic: Option<&str>,
@@ -299,7 +312,8 @@ async fn replicas(
     Ok(found)
 }
 
-/// Open transactions with no write since `before` that their coordinators do not have.
+/// Finds hanging transactions: open on a partition with no write since `before`, but not tracked for that partition by
+/// their coordinator.
 async fn hanging<'a>(
     admin: &Admin,
     partitions: &'a [TopicPartition],

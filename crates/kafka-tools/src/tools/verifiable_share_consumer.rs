@@ -1,5 +1,6 @@
-//! `kafka-verifiable-share-consumer`: accepts the records of a queue, and tells each step in a line of JSON, as Kafka's
-//! system tests read them. It commits after every poll, whichever acknowledgement mode is asked for.
+//! `kafka-verifiable-share-consumer`: consumes and accepts records through a share group, and prints each event as a
+//! JSON line in the format of Kafka's system tests. It commits after every poll, regardless of the acknowledgement
+//! mode.
 
 use std::collections::BTreeMap;
 
@@ -23,16 +24,19 @@ use crate::output::print_line;
 const GRAMMAR: Grammar = Grammar {
     tool: Level {
         name: "verifiable-share-consumer",
-        about: "Reads a topic in a share group, and prints what happens as JSON.",
+        about: "Consumes a topic through a share group and prints consumer events as JSON.",
         arguments: &[
             required(text(&["--bootstrap-server"], "brokers")),
-            required(text(&["--topic"], "topic to read")),
-            required(text(&["--group-id"], "the share group")),
-            number(&["--max-messages"], "ends when so many records are acknowledged"),
-            flag(&["--verbose"], "prints every record"),
+            required(text(&["--topic"], "topic to consume from")),
+            required(text(&["--group-id"], "share group to join")),
+            number(&["--max-messages"], "exit after this many records are acknowledged"),
+            flag(&["--verbose"], "print every record"),
             text(&["--acknowledgement-mode"], "auto, sync or async"),
-            text(&["--offset-reset-strategy"], "sets the group's share.auto.offset.reset first"),
-            text(&["--command-config"], "file with settings of the consumer"),
+            text(
+                &["--offset-reset-strategy"],
+                "set the group's share.auto.offset.reset before consuming",
+            ),
+            text(&["--command-config"], "properties file with consumer configs"),
         ],
         exclusive: &[],
         one_required: false,
@@ -59,7 +63,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     properties.set("bootstrap.servers", bootstrap);
     let (client, mut member) = join(&properties, GRAMMAR.tool.name, group, topic)?;
     tell("startup_complete", &[]);
-    // The start is chosen at the first fetch.
+    // Set the reset strategy before polling, since the start offset is determined at the first fetch.
     if let Some(start) =
         words.one("offset-reset-strategy").filter(|it| !it.is_empty()).map(str::to_lowercase)
     {
@@ -126,7 +130,7 @@ fn summary(records: &[SharedRecord]) -> Value {
     json!({"count": records.len(), "partitions": Vec::<Value>::from_iter(all.into_iter().map(one))})
 }
 
-/// Prints an event with the fields of these objects.
+/// Prints a JSON event that merges the fields of these objects.
 fn tell(name: &str, parts: &[&Value]) {
     let head = json!({"timestamp": now(), "name": name});
     let fields =

@@ -1,4 +1,4 @@
-//! A consumer that measures what it gets, and the consumers of an end-to-end scenario.
+//! A consumer that records metrics, and the startup of an end-to-end scenario's consumers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -21,7 +21,7 @@ use crate::units::millis;
 pub(super) struct Reader {
     running: Arc<Running>,
     source: Source,
-    /// What was measured already.
+    /// The consumer's statistics at the previous poll, for computing deltas.
     stats: ConsumerStats,
     rebalances: u64,
     lag: i64,
@@ -32,7 +32,7 @@ enum Source {
     Member(Box<GroupConsumer>),
 }
 
-/// Calls a method that both kinds of consumers have.
+/// Evaluates an expression on either kind of consumer.
 macro_rules! either {
     ($source:expr, $it:ident => $call:expr) => {
         match $source {
@@ -97,7 +97,7 @@ impl Reader {
             .chunk_by(|one, next| one.due == next.due)
             .filter(|_| running.scenario.measures(Metric::EndToEnd))
         {
-            // Records from before the run have no latency. A mark has whole microseconds.
+            // Skip records from before the run. Also compare run IDs, because stamps are truncated to microseconds.
             let due =
                 same.first().filter(|mark| mark.run == running.shared.run || start <= mark.due);
             due.iter().for_each(|mark| {
@@ -124,7 +124,7 @@ impl Reader {
         }
     }
 
-    /// Polls once; returns whether there was nothing to read.
+    /// Polls once. Returns whether the poll succeeded without any records.
     async fn is_idle(&mut self) -> bool {
         let polled = self.poll().await.inspect_err(|error| self.running.note_error(error));
         if polled.is_err() {
@@ -133,7 +133,8 @@ impl Reader {
         polled.is_ok_and(|records| records.is_empty())
     }
 
-    /// Reads until the producers are done, and then the rest. Until the run starts `held` has the number of its partitions.
+    /// Consumes until the producers have finished, then drains the remaining records. Before the run starts, publishes
+    /// its number of assigned partitions in `assigned`.
     async fn follow(mut self, backlog: u64, held: Arc<AtomicUsize>) {
         let running = Arc::clone(&self.running);
         while !running.is_over.load(Relaxed) {
@@ -160,7 +161,7 @@ impl Reader {
     }
 }
 
-/// Starts the consumers of an end-to-end scenario, and waits until they have all partitions.
+/// Starts the consumers of an end-to-end scenario and waits until all partitions are assigned.
 pub(crate) async fn start_readers(running: &Arc<Running>) -> Result<JoinSet<()>, ClientError> {
     let Running { scenario, shared, settings, .. } = &**running;
     let (mut tasks, mut all_held) = (JoinSet::new(), Vec::new());
@@ -181,7 +182,7 @@ pub(crate) async fn start_readers(running: &Arc<Running>) -> Result<JoinSet<()>,
             if subscriptions == 1 { name.clone() } else { format!("{name}-{subscription}") }
         });
         if let Some(group) = &group {
-            // Shows at once if the group is closed to this client.
+            // Fail early if this client is not authorized for the group.
             Admin::new(Client::new(settings.client.clone())).group_offsets(group).await?;
         }
         for place in 0..consumers {
@@ -204,7 +205,7 @@ pub(crate) async fn start_readers(running: &Arc<Running>) -> Result<JoinSet<()>,
             all_held.push(held);
         }
     }
-    // The setup's timeout bounds the wait. Members of other segments have some of the partitions.
+    // The setup timeout bounds this wait. With several segments, their members own some of the partitions.
     let held = || all_held.iter().fold(0_usize, |sum, held| sum.saturating_add(held.load(Relaxed)));
     while held() == usize::MAX
         || (shared.segment.is_whole() && held() != starts.len() * subscriptions)

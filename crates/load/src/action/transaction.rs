@@ -1,4 +1,5 @@
-//! A VU that makes transactions: of new records, or of copies together with the offsets of their originals.
+//! A VU that runs transactions: it either produces new records, or copies consumed records and commits their source
+//! offsets.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub(super) struct Transactor {
     reader: Option<Reader>,
     id: String,
     abort_rate: f64,
-    /// Grows by the rate with each transaction; one is aborted when it reaches 1.
+    /// Grows by `abort_rate` per transaction. When it reaches 1, the transaction is aborted.
     aborts_owed: f64,
 }
 
@@ -82,14 +83,15 @@ impl Transactor {
             member.rewind_to_committed();
         }
         if outcome == Outcome::Unknown || aborted.is_err() {
-            // A new producer with the same id makes the coordinator end what the old one has left open.
+            // A new producer with the same transactional ID makes the coordinator complete the old producer's open
+            // transaction.
             self.writer = Writer::new(&self.running, 0, Some(self.id.clone()));
             self.writer.prepare().await?;
         }
         done.and(aborted)
     }
 
-    /// Ends a transaction that was interrupted, since it would hide later records from the checks.
+    /// Ends an interrupted transaction, which would otherwise hide later records from the checks.
     pub(super) async fn close(mut self) {
         if self.writer.producer.abort().await.is_err() {
             let _ = self.writer.producer.commit().await;

@@ -1,4 +1,4 @@
-//! A producer that marks its records, and measures and notes their results.
+//! A producer that stamps its records, and writes their results to the metrics and the journal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,15 +21,15 @@ use crate::topics::PAUSE;
 pub(super) struct Writer {
     pub(super) producer: Producer,
     pub(super) books: Arc<Books>,
-    /// Number of the next record.
+    /// Sequence number of the next record.
     pub(super) next: u64,
     client: Client,
     generator: Generator,
-    /// Its share of the scenario's topics; iterations take turns.
+    /// This writer's share of the scenario's topics; iterations use them round-robin.
     topics: VecDeque<String>,
 }
 
-/// What the producer's own task needs for the results.
+/// State shared with the producer's background task, which reports the produce results.
 pub(super) struct Books {
     pub(super) running: Arc<Running>,
     pub(super) writer: u32,
@@ -37,10 +37,10 @@ pub(super) struct Books {
     open: Mutex<VecDeque<Open>>,
 }
 
-/// An iteration whose records are under way.
+/// An iteration with records in flight.
 struct Open {
     iteration: Iteration,
-    /// Number after its last record.
+    /// One past the sequence number of its last record.
     end: u64,
     unanswered: u64,
 }
@@ -82,7 +82,7 @@ impl Writer {
 
     pub(super) async fn prepare(&mut self) -> Result<(), ClientError> {
         for topic in &self.topics {
-            // The broker that this client asks may not know a new topic yet. The setup's timeout bounds the wait.
+            // The broker may not have the metadata of a new topic yet. The setup timeout bounds this wait.
             while let Err(error) = self.producer.prepare(topic).await {
                 if !error.is_retriable() || error.is_connection() {
                     return Err(error);
@@ -93,7 +93,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends the records of all iterations that come, without waiting for their results.
+    /// Sends the records of each incoming iteration without waiting for acknowledgements.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Iteration>) {
         let mut iterations = Vec::new();
         while 0 < inbox.recv_many(&mut iterations, 256).await && !inbox.is_closed() {
@@ -104,7 +104,7 @@ impl Writer {
                     }
                 }
             };
-            // With a full buffer and no broker, sending would outlast the scenario.
+            // If the buffer is full and no broker is reachable, sending would block past the end of the scenario.
             let dismissed = async {
                 while !inbox.is_closed() {
                     tokio::time::sleep(PAUSE).await;
@@ -123,7 +123,7 @@ impl Writer {
         }
     }
 
-    /// Sends the new records of an iteration.
+    /// Generates and sends the records of an iteration.
     pub(super) async fn generate(&mut self, iteration: Iteration) -> Result<(), ClientError> {
         let numbers = self.begin(iteration, self.books.running.scenario.records);
         let Running { shared, scenario, .. } = &*self.books.running;
@@ -156,7 +156,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends consumed records on. Copies of copies get no mark.
+    /// Produces copies of consumed records. A copy of a copy is not stamped.
     pub(super) async fn copy(
         &mut self,
         iteration: Iteration,
@@ -215,7 +215,8 @@ impl Books {
         );
     }
 
-    /// Measures the records with these rising numbers; `written` is their size if they were acknowledged.
+    /// Updates the metrics for completed records. `numbers` must be ascending; `acked_bytes` is `None` if the records
+    /// failed.
     fn settle(&self, numbers: impl Iterator<Item = u64>, written: Option<u64>) {
         let (running, mut numbers) = (&self.running, numbers.peekable());
         let (now, mut ended, mut all) = (running.now(), Vec::new(), 0);

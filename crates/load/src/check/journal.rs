@@ -1,4 +1,4 @@
-//! What is known about each record of a run, in 16 bytes.
+//! Tracks the state of every record of a run, using 16 bytes per record.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use ottla_types::{Offset, PartitionIndex};
 
 use super::Mark;
 
-/// A partition, by its number among those of all topics, and an offset in it.
+/// A partition, as an index into the journal's `logs`, and an offset in that partition.
 pub(crate) type Place = (PartitionIndex, Option<Offset>);
 
 #[derive(Debug, Default)]
@@ -18,42 +18,43 @@ pub(crate) struct Journal {
     pub(super) logs: Vec<Log>,
     numbers: HashMap<(Arc<str>, PartitionIndex), PartitionIndex>,
     kept: u64,
-    /// Records beyond the limit.
+    /// Number of records that are not tracked because they exceed `MAX_TRACKED_RECORDS`.
     pub(super) unkept: u64,
 }
 
-/// One producer.
+/// The records of one producer.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     pub(super) scenario: usize,
     pub(super) entries: Vec<Entry>,
-    /// The second place of records that were read twice.
+    /// Position of the second occurrence of each duplicated record.
     pub(super) again: BTreeMap<u32, (PartitionIndex, Offset)>,
     pub(super) transactions: Vec<Range<usize>>,
 }
 
-/// One partition.
+/// The state of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) topic: Arc<str>,
     pub(super) index: PartitionIndex,
-    /// After the highest offset that a client was told.
+    /// One past the highest acknowledged offset.
     pub(super) told_end: Offset,
     pub(super) read_end: Offset,
-    /// Lower offsets may be missing with good reason: retention, compaction, or the log could not be read.
+    /// Records below this offset may legitimately be missing: because of retention or compaction, or because the log
+    /// could not be read.
     pub(super) complete_from: Offset,
-    /// The scenario that copies it, and its group's committed offset.
+    /// The scenario that copies this partition, and its group's committed offset.
     pub(super) copied: Option<(usize, Offset)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// As it was told, until the record is read back.
+    /// The acknowledged offset; replaced by the actual offset when the record is read back.
     offset: u64,
     pub(super) log: PartitionIndex,
     pub(super) outcome: Outcome,
     pub(super) sight: Sight,
-    /// Clients were told different offsets, or it came after a higher one.
+    /// The record was seen at different offsets, or was read after a higher offset.
     pub(super) has_moved: bool,
     pub(super) copies: u8,
 }
@@ -61,14 +62,14 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sight {
     None,
-    /// A consumer that must get only committed records has got it during the load.
+    /// A `read_committed` consumer received the record during the load.
     Consumed,
     ReadBack,
 }
 
 const _: () = assert!(size_of::<Entry>() == 16);
 
-/// 1.6 GB.
+/// Limits the journal to 1.6 GB.
 pub(super) const RECORDS_MAX: u64 = 100_000_000;
 
 impl Entry {
@@ -107,7 +108,7 @@ impl Journal {
         })
     }
 
-    /// Notes a writer's next records before they are sent.
+    /// Adds entries for a writer's next records before they are sent.
     pub(crate) fn announce(&mut self, writer: u32, records: u64) {
         let Some(writer) = self.writers.get_mut(writer as usize) else { return };
         let kept = records.min(RECORDS_MAX - self.kept);
@@ -116,7 +117,7 @@ impl Journal {
         self.unkept += records - kept;
     }
 
-    /// Notes the result of a batch.
+    /// Records the produce result of a batch.
     pub(crate) fn answered(
         &mut self,
         writer: u32,
@@ -134,7 +135,7 @@ impl Journal {
         }
     }
 
-    /// Notes the outcome of a transaction, after the results of its batches.
+    /// Records the outcome of a transaction. Must be called after the results of its batches are recorded.
     pub(crate) fn ended(&mut self, writer: u32, numbers: Range<u64>, outcome: Outcome) {
         let Some(writer) = self.writers.get_mut(writer as usize) else { return };
         let numbers = numbers.start as usize..numbers.end as usize;

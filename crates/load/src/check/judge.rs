@@ -1,7 +1,8 @@
-//! Judges a journal whose topics were read back.
+//! Evaluates the checks on a journal after its topics have been read back.
 //!
-//! Loss, duplicates, order and aborted reads are found by crate `history`, which gets a part of one writer's records at a
-//! time, since it needs ten times the journal's memory. It knows no transactions; their totals are counted here.
+//! The `history` crate detects lost, duplicated and reordered records and aborted reads. It needs ten times as much
+//! memory as the journal, so it gets one chunk of one writer's records at a time. It does not model transactions, so
+//! their record counts are checked here.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::journal::{Entry, Journal, Place, RECORDS_MAX, Sight, Writer};
 
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
-    /// How many were checked and how many failed, by scenario.
+    /// Checked and failed counts, by scenario and check.
     pub(crate) counts: BTreeMap<(usize, Check), (u64, u64)>,
     /// The first failures of each check.
     pub(crate) examples: BTreeMap<Check, Vec<String>>,
@@ -46,11 +47,12 @@ impl Journal {
             self.judge_totals(writer, verdict);
         }
         if 0 < excused {
-            verdict.warnings.push(format!("{excused} records were not checked: retention or compaction may have removed them, or they could not be read"));
+            verdict.warnings.push(format!("{excused} records were not checked: they could not be read, or retention or compaction may \
+                 have removed them"));
         }
         if 0 < self.unkept {
             verdict.warnings.push(format!(
-                "only the first {RECORDS_MAX} records were checked, and {} later ones were not",
+                "only the first {RECORDS_MAX} records were checked; the remaining {} were skipped",
                 self.unkept
             ));
         }
@@ -61,7 +63,8 @@ impl Journal {
         entry.sight != Sight::ReadBack && Some(entry.offset().unwrap_or_default()) < from
     }
 
-    /// `lasts` has each partition's last record of the earlier parts, so that order is also judged between parts.
+    /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
+    /// chunks.
     fn judge_part(
         &self,
         writer: &Writer,
@@ -91,7 +94,7 @@ impl Journal {
                     acked.push(sent(&read));
                     lasts.insert(entry.log, read);
                 }
-                // What a consumer has got must last too. Its offset may be another record's by now.
+                // A consumed record must be durable too. Its offset may since have been reused by another record.
                 _ => acked.push(Sent { offset: None, ..sent(&read) }),
             }
             if entry.sight == Sight::ReadBack
@@ -122,7 +125,8 @@ impl Journal {
         self.count_part(writer, part, (&report, owed, read_back), verdict);
     }
 
-    /// `owed` records of the part had to be in the log, and `read_back` were.
+    /// Adds a chunk's results to the verdict. `expected` records had to be in the log, and `read_back` records were
+    /// found.
     fn count_part(
         &self,
         writer: &Writer,
@@ -137,18 +141,18 @@ impl Journal {
                 Anomaly::Unseen,
                 "was acknowledged or consumed, but is not in the log",
             ),
-            (Check::NoDuplicates, read_back, Anomaly::Duplicate, "is in the log a second time"),
+            (Check::NoDuplicates, read_back, Anomaly::Duplicate, "is duplicated in the log"),
             (
                 Check::Order,
                 read_back,
                 Anomaly::IntNonmonotonicSend,
-                "stands before one that its producer sent earlier",
+                "precedes a record that its producer sent earlier",
             ),
             (
                 Check::CommittedOnly,
                 read_back,
                 Anomaly::AbortedRead,
-                "was refused or aborted, but could be read",
+                "was rejected or aborted, but was visible to consumers",
             ),
         ] {
             verdict.count(writer.scenario, check, checked, report.count(anomaly));
@@ -162,7 +166,7 @@ impl Journal {
         verdict.count(writer.scenario, Check::Offsets, read_back, 0);
         for (_, entry) in part.iter().filter(|(_, entry)| entry.has_moved) {
             verdict.count(writer.scenario, Check::Offsets, 0, 1);
-            let what = "was acknowledged with another offset, or follows a higher one";
+            let what = "was acknowledged with a different offset, or follows a higher offset";
             verdict.example(Check::Offsets, || self.tell((entry.log, entry.offset()), what));
         }
     }
@@ -189,7 +193,7 @@ impl Journal {
             let is_absent = once == 0 && first.outcome != Outcome::Acked;
             let what = || {
                 format!(
-                    "begins a transaction of {} records, and {} are visible",
+                    "starts a transaction of {} records, of which {} are visible",
                     entries.len(),
                     once + twice
                 )
@@ -224,7 +228,7 @@ impl Journal {
     }
 }
 
-/// Records that are judged together; few enough for the processor's cache.
+/// Number of records checked at a time; small enough to fit in the CPU cache.
 const PART: usize = 8192;
 const EXAMPLES: usize = 3;
 
@@ -241,7 +245,8 @@ mod tests {
         Mark { run: 0, writer: 0, number, due: Duration::ZERO, is_copy: false }
     }
 
-    /// The failed checks if so many records were acknowledged in order, and the log has those in `read`.
+    /// Returns the failed checks when `records` records were acknowledged in order and the log contains those in
+    /// `read`.
     fn failures(records: u64, read: &[u32], change: impl FnOnce(&mut Journal)) -> String {
         let mut journal = Journal::default();
         journal.new_writer(0);

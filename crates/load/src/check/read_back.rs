@@ -1,4 +1,5 @@
-//! Reads what the topics have got during the run, after it, so that the check does not disturb the figures.
+//! Reads back the records written during the run. This happens afterwards, so that the checks do not affect the
+//! measurements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,13 +21,13 @@ struct Reading<'a> {
     admin: &'a Admin,
     shared: &'a Shared,
     journal: Journal,
-    /// How long the cluster may make no progress.
+    /// How long to wait without progress before failing.
     patience: Duration,
     read: u64,
     progress: &'a mut dyn FnMut(u64, u64),
 }
 
-/// `progress` gets the number of records that were read, and of those that were sent.
+/// Reads the topics back and evaluates the checks. `progress` is called with the numbers of records read and sent.
 pub(crate) async fn read_back(
     admin: &Admin,
     shared: &Shared,
@@ -38,7 +39,7 @@ pub(crate) async fn read_back(
     let mut reading = Reading { admin, shared, journal, patience, read: 0, progress };
     let mut verdict = Verdict::default();
     let checked = || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
-    // For each topic that could be read, whether all that it got is still there.
+    // For each readable topic, whether retention and compaction have left all of this run's records in place.
     let mut is_whole = BTreeMap::new();
     for topic in checked().flat_map(|(_, it)| &it.topics).collect::<BTreeSet<_>>() {
         match reading.topic(&Arc::from(topic.as_str())).await {
@@ -46,7 +47,7 @@ pub(crate) async fn read_back(
             Err(error) => {
                 reading.logs_of(topic).for_each(|log| log.complete_from = Offset(u64::MAX));
                 verdict.example(Check::Readable, || error.to_string());
-                // A cluster that is away must not be waited for once for each topic.
+                // If the cluster is down, do not wait for the full timeout on every topic.
                 reading.patience = reading.patience.min(SETTLE_MAX);
             }
         }
@@ -68,7 +69,7 @@ pub(crate) async fn read_back(
             }),
             _ => verdict
                 .warnings
-                .push(format!("the copies of scenario {} could not be counted", scenario.name)),
+                .push(format!("could not count the records copied by scenario {}", scenario.name)),
         }
     }
     reading.journal.judge(&mut verdict);
@@ -81,7 +82,7 @@ impl Reading<'_> {
     }
 
     async fn topic(&mut self, topic: &Arc<str>) -> Result<bool, ClientError> {
-        // With acks=1 the last records become visible a little after they were acknowledged.
+        // With acks=1, the last records become visible shortly after they are acknowledged.
         let settled = Instant::now() + SETTLE_MAX;
         let mut ends = self.offsets(topic, OffsetSpec::Latest).await?;
         while self.logs_of(topic).any(|log| ends.get(&log.index) < Some(&log.told_end))

@@ -1,21 +1,21 @@
-//! Line charts without scripts. The lines are an SVG that stretches; the labels are HTML, so they keep their size.
+//! Line charts without JavaScript. The lines are a stretchable SVG; the labels are HTML, so they keep their size.
 
 use super::html::escaped;
 
 pub(super) struct Chart {
     pub(super) title: String,
-    /// The place of each value, from 0 to `width`, with its name.
+    /// The x position, from 0 to `width`, and the label of each data point.
     pub(super) places: Vec<(f64, String)>,
     pub(super) width: f64,
     pub(super) ticks: Vec<(f64, String)>,
-    /// Shaded, with a name.
+    /// Shaded x ranges, each with a label.
     pub(super) spans: Vec<(f64, f64, String)>,
     pub(super) lines: Vec<(String, Vec<Option<f64>>)>,
     pub(super) unit: fn(f64) -> String,
     pub(super) is_logarithmic: bool,
 }
 
-/// 1, 2 or 5 times a power of ten, so that about four steps cover the range.
+/// The tick interval: 1, 2 or 5 times a power of ten, so that about four intervals cover the range.
 pub(super) fn step(range: f64) -> f64 {
     let power = 10_f64.powf((range / 5.0).log10().floor());
     [1.0, 2.0, 5.0]
@@ -26,7 +26,7 @@ pub(super) fn step(range: f64) -> f64 {
 }
 
 impl Chart {
-    /// Empty if it has no value above zero.
+    /// Renders the chart. Returns an empty string if no value is above zero.
     pub(super) fn html(mut self) -> String {
         self.lines.retain(|(_, values)| values.iter().flatten().any(|value| 0.0 < *value));
         if self.lines.is_empty() {
@@ -72,7 +72,7 @@ impl Chart {
             let mut is_drawing = false;
             html += &format!("<path class=c{at} d='");
             for ((place, _), value) in self.places.iter().zip(values) {
-                // A stroke of no length shows a value without neighbours as a dot.
+                // A zero-length stroke draws an isolated value as a dot.
                 let (command, dot) = if std::mem::replace(&mut is_drawing, value.is_some()) {
                     ("L", "")
                 } else {
@@ -98,7 +98,7 @@ impl Chart {
         html + "</svg></div></figure>\n"
     }
 
-    /// The values of the horizontal lines, rising; at least two.
+    /// The values of the horizontal grid lines, ascending; at least two.
     fn levels(&self) -> Vec<f64> {
         let values = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
         let most = values().fold(1e-3, f64::max);

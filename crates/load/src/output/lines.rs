@@ -1,4 +1,4 @@
-//! k6's outputs with a line for each sample: JSON and CSV. A thread of their own writes them.
+//! k6's JSON and CSV outputs, which have one line per sample. A dedicated thread writes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -16,7 +16,7 @@ use crate::metric::Metric;
 use crate::plan::Plan;
 use crate::threshold::Threshold;
 
-/// k6's default system tags, which are columns.
+/// k6's default system tags, each of which has its own CSV column.
 const COLUMNS: &str = "check,error,error_code,expected_response,group,method,name,proto,scenario,service,status,subproto,tls_version,url";
 const INTERVAL: Duration = Duration::from_millis(200);
 const BLOCK_BYTES: usize = 256 << 10;
@@ -27,9 +27,9 @@ pub(super) struct Lines {
     thresholds: Vec<Threshold>,
     xk6_names: bool,
     declared: BTreeSet<&'static str>,
-    /// The tags of each series as they are written.
+    /// The serialized tags of each series.
     tags: BTreeMap<(Key, usize), String>,
-    /// The last second that was written, and its text.
+    /// The most recently written second and its formatted timestamp.
     second: (u64, String),
     block: String,
 }
@@ -62,13 +62,13 @@ impl Scribe {
                 outputs.retain_mut(|lines| goes_on(lines.flush(is_last)));
             }
             let missed: u64 = scenarios.iter().map(|it| it.meter.lock().unsampled).sum();
-            failures.extend((0 < missed).then(|| format!("{missed} samples came faster than they could be written; only the summary has them")));
+            failures.extend((0 < missed).then(|| format!("dropped {missed} samples because the outputs could not keep up; the summary still includes them")));
             failures
         });
         Self { running, thread }
     }
 
-    /// Writes the rest; returns what has failed.
+    /// Writes the remaining samples. Returns the error messages.
     pub(super) async fn finish(self) -> Vec<String> {
         drop(self.running);
         self.thread.await.unwrap_or_else(|error| vec![error.to_string()])
@@ -112,7 +112,7 @@ impl Lines {
             });
             let ((second, day), nanos, from) =
                 (&self.second, time.subsec_nanos(), self.block.len());
-            // Writing to memory does not fail.
+            // Writing to a String cannot fail.
             let _ = match self.form {
                 Form::Json => writeln!(
                     self.block,
@@ -162,7 +162,7 @@ fn columns(mut tags: Tags) -> String {
     cells.iter().map(|text| cell(text)).collect::<Vec<_>>().join(",")
 }
 
-/// RFC 4180; an apostrophe keeps a spreadsheet from taking the text for a formula.
+/// Escapes a CSV field as in RFC 4180. A leading apostrophe stops spreadsheets from interpreting it as a formula.
 fn cell(text: &str) -> String {
     let guard = if text.starts_with(['=', '+', '-', '@', '\t', '\r']) { "'" } else { "" };
     if text.contains([',', ';', '"', '\n', '\r']) {

@@ -1,4 +1,4 @@
-//! The result file of the OpenMessaging Benchmark, from which its scripts draw their charts.
+//! The OpenMessaging Benchmark's result file, which its scripts use to draw charts.
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +9,7 @@ use crate::plan::Action;
 use crate::summary::Summary;
 use crate::trend::Stat;
 
-/// In the order of [`Period::TREND`].
+/// Field name suffixes, in the order of [`Period::TREND_STATS`].
 const STATS: [&str; 8] = ["Avg", "50pct", "75pct", "95pct", "99pct", "999pct", "9999pct", "Max"];
 
 pub(super) fn result(summary: &Summary) -> Value {
@@ -29,7 +29,7 @@ pub(super) fn result(summary: &Summary) -> Value {
         (Metric::SendDelay, "publishDelayLatency", "aggregatedPublishDelayLatency"),
         (Metric::EndToEnd, "endToEndLatency", "aggregatedEndToEndLatency"),
     ] {
-        // It has delays in whole microseconds.
+        // The benchmark reports send delays as integer microseconds.
         let unit = |millis: f64| {
             if metric == Metric::SendDelay { json!((millis * 1e3) as u64) } else { json!(millis) }
         };
@@ -50,7 +50,7 @@ pub(super) fn result(summary: &Summary) -> Value {
     all.into()
 }
 
-/// Of the first scenario that produces.
+/// The workload fields of the result, taken from the first producing scenario.
 fn about(Summary { plan, .. }: &Summary) -> Map<String, Value> {
     let shape = plan.scenarios.iter().find_map(|scenario| {
         let Action::Produce { producers, readers } = scenario.action else { return None };

@@ -1,4 +1,4 @@
-//! The totals so far as time series, with the names of k6's remote write: to be scraped, or pushed.
+//! Exports the running totals as time series, by scrape or push, under the names that k6's remote write uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +19,16 @@ use crate::plan::Scenario;
 use crate::summary::Summary;
 use crate::trend::Stat;
 
-/// As k6's.
+/// The same interval as in k6.
 const PUSH_INTERVAL: Duration = Duration::from_secs(5);
-/// Its value is sent as the header `Authorization`; a command line would show it to every user of the machine.
+/// Environment variable for the `Authorization` header. A command-line option would expose the value to other users of
+/// the machine.
 const AUTHORIZATION: &str = "OTTLA_LOAD_AUTHORIZATION";
 
 #[derive(Clone, Default)]
 struct Latest {
     points: Arc<[Point]>,
-    /// When the counters were zero, since 1970.
+    /// When the counters started from zero, since the Unix epoch.
     since: Duration,
     is_last: bool,
 }
@@ -51,13 +52,13 @@ impl Series {
         }
     }
 
-    /// A port alone is one of the loopback interface.
+    /// Serves `/metrics` at `address`. A bare port binds to the loopback interface.
     pub(super) async fn serve(&mut self, address: &str) -> Result<(), String> {
         let port = address.trim_start_matches(':').parse::<u16>();
         let address = port.map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"));
         let listener = tokio::net::TcpListener::bind(&address)
             .await
-            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+            .map_err(|error| format!("failed to listen on {address}: {error}"))?;
         let latest = self.latest.subscribe();
         let scrape = move || {
             let text = render_points(Format::Prometheus, [(&[][..], &*latest.borrow().points)]);
@@ -68,9 +69,9 @@ impl Series {
         Ok(())
     }
 
-    /// A push that fails is not repeated: the next one has the totals too.
+    /// Starts pushing to `url`. A failed push is not retried, because the next one also contains the totals.
     pub(super) fn push_to(&mut self, form: Form, url: &str) -> Result<(), String> {
-        // This gives `https` the certificates of the system.
+        // This makes `https` URLs use the system's CA certificates.
         let mut endpoint = ottla_client::identity_provider_with_crls(
             url,
             None,
@@ -87,7 +88,7 @@ impl Series {
                 match push(form, &endpoint, &now).await {
                     pushed if now.is_last => {
                         return pushed.map_err(|why| {
-                            format!("{endpoint} has not got the final figures: {why}")
+                            format!("failed to push the final metrics to {endpoint}: {why}")
                         });
                     }
                     Err(why) if !std::mem::replace(&mut has_warned, true) => {
@@ -115,7 +116,7 @@ impl Series {
         }
     }
 
-    /// Pushes a last time; returns what has failed.
+    /// Pushes the final values. Returns the error messages.
     pub(super) async fn finish(&mut self, summary: &Summary) -> Vec<String> {
         self.publish(summary);
         self.latest.send_modify(|latest| latest.is_last = true);
@@ -151,7 +152,7 @@ fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
                 .map(|stat| (*stat, format!("_{stat}").replace(['(', ')', '.'], "")))
                 .collect(),
         };
-        // Prometheus has times in seconds.
+        // Prometheus expects durations in seconds.
         let scale = if values.kind == Kind::Trend { 1e3 } else { 1.0 };
         for (stat, suffix) in stats {
             let Some(value) = values.stat(stat, summary.figures.seconds()) else { continue };
@@ -204,7 +205,7 @@ async fn push(form: Form, endpoint: &Endpoint, latest: &Latest) -> Result<(), St
     }
 }
 
-/// Remote write 1.0, in which labels are sorted by name.
+/// Encodes a remote write 1.0 request, which requires labels sorted by name.
 fn write_request(points: &[Point]) -> Vec<u8> {
     let timestamp = since_1970().as_millis() as i64;
     let series = points.iter().map(|point| {

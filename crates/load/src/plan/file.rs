@@ -1,4 +1,4 @@
-//! The top level of a scenario file.
+//! Parses the top level of a scenario file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,18 +43,19 @@ pub(super) fn read(tree: &Value, path: &Path, more_tags: &Tags) -> Parsed<Plan> 
         let read = scenario::read(name, &node, &inherited)?;
         if read.source().is_some() && scenarios.iter().any(|other| other.source() == read.source())
         {
-            return Err(node.wrong("another scenario copies this topic already"));
+            return Err(node.wrong("another scenario already copies from this topic"));
         }
         scenarios.push(read);
     }
     if !(1..=SCENARIOS_MAX).contains(&scenarios.len()) {
-        return Err(format!("`scenarios` needs 1 to {SCENARIOS_MAX} scenarios that are no faults"));
+        return Err(format!(
+            "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
+        ));
     }
     let warmup = root.at("warmup").or(Duration::ZERO, Node::time)?;
     if scenarios.iter().all(|it| it.start + it.executor.length() <= warmup) {
-        return Err(
-            "warmup: it lasts as long as all scenarios, so nothing would be measured".to_owned()
-        );
+        return Err("warmup: must end before the last scenario does, or nothing would be measured"
+            .to_owned());
     }
     let topics = root.at("setup").only("topics")?.at("topics").entries()?;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
@@ -80,7 +81,7 @@ pub(super) fn read(tree: &Value, path: &Path, more_tags: &Tags) -> Parsed<Plan> 
     })
 }
 
-/// Settings of clients, over the inherited ones.
+/// Parses and validates client configs, which override the inherited ones.
 pub(super) fn client(
     node: &Node<'_>,
     mut all: BTreeMap<String, String>,
@@ -126,7 +127,7 @@ fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> Parsed<Vec<Threshold>>
         }
         all.push(threshold);
     }
-    // A run that has lost records must not pass because its file is silent about them.
+    // Add a default threshold, so that a run that loses records fails even if the file has no threshold on `checks`.
     if all.iter().all(|it| it.metric != Metric::Checks)
         && let Ok(mut checks) = Threshold::new("checks", scenarios)
     {
@@ -139,7 +140,7 @@ fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> Parsed<Vec<Threshold>>
 fn trend_stats(node: &Node<'_>) -> Parsed<Vec<Stat>> {
     let stat = |item: &Node<'_>| {
         let stat = Stat::parse(&item.text()?).filter(|stat| stat.fits(Kind::Trend));
-        stat.ok_or_else(|| item.wrong("takes avg, min, med, max or p(N)"))
+        stat.ok_or_else(|| item.wrong("expected avg, min, med, max or p(N)"))
     };
     let usual = vec![
         Stat::Avg,

@@ -1,4 +1,4 @@
-//! Translates a workload and a driver of the OpenMessaging Benchmark to a scenario file.
+//! Translates an OpenMessaging Benchmark workload and driver into a scenario file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::figures::Tags;
 const WORKLOAD_KEYS: &str = "name topics partitionsPerTopic keyDistributor messageSize useRandomizedPayloads randomBytesRatio \
     randomizedPayloadPoolSize payloadFile subscriptionsPerTopic producersPerTopic consumerPerSubscription producerRate \
     consumerBacklogSizeGB backlogDrainRatio testDurationMinutes warmupDurationMinutes";
-/// The rate by which its workloads ask for as much as possible.
+/// The rate that the benchmark's workloads use to mean "as fast as possible".
 const UNLIMITED: f64 = 1e7;
 
 pub(super) struct Driver {
@@ -29,7 +29,7 @@ impl Driver {
         let root = Node::root(tree);
         let class = root.at("driverClass").text()?;
         if !["kafka", "redpanda"].iter().any(|kind| class.to_lowercase().contains(kind)) {
-            return Err(format!("driverClass: {class} is not a driver for Kafka"));
+            return Err(format!("driverClass: {class} is not a Kafka driver"));
         }
         root.only("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
         let block = |key: &str| -> Parsed<BTreeMap<String, String>> {
@@ -44,7 +44,7 @@ impl Driver {
             .chain(block("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
             all.partition(|(key, _)| Settings::knows(key));
-        // Its consumers commit by themselves when the client does not.
+        // The benchmark's consumers commit manually if auto-commit is off, so offsets are committed either way.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;
@@ -79,7 +79,7 @@ impl Driver {
         plan.driver = self.name;
         if !self.ignored.is_empty() {
             plan.warnings.push(format!(
-                "these keys of the driver have no effect here: {}",
+                "these driver configs have no effect here: {}",
                 self.ignored.join(", ")
             ));
         }
@@ -133,11 +133,11 @@ fn value(root: &Node<'_>, path: &Path, size: u64) -> Parsed<Value> {
     let Some(name) = root.at("payloadFile").maybe(Node::text)? else {
         return Ok(json!({"size": size}));
     };
-    // It is named from the benchmark's top folder.
+    // The path is relative to the benchmark's root directory.
     let folders = [Path::new("")].into_iter().chain(path.ancestors().skip(1));
     let found = folders.map(|folder| folder.join(&name)).find(|file| file.is_file());
     let found = found.ok_or_else(|| {
-        format!("payloadFile: {name} is neither here nor in a folder above the workload")
+        format!("payloadFile: {name} was not found in the current directory or any parent directory of the workload")
     })?;
     Ok(json!({"file": found.to_string_lossy()}))
 }

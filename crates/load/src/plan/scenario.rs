@@ -1,4 +1,4 @@
-//! One scenario of a file: its executor, its action, its records.
+//! Parses one scenario: its executor, action and records.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::payload::{Keys, Size, Spread, VALUE_MAX, Values, template};
 use crate::segment::Segment;
 use crate::units::{millis, short, time};
 
-/// What the top level of the file says for all scenarios.
+/// Top-level settings that every scenario inherits.
 pub(super) struct Inherited<'a> {
     pub(super) client: &'a BTreeMap<String, String>,
     pub(super) tags: &'a Tags,
@@ -21,7 +21,7 @@ pub(super) struct Inherited<'a> {
     pub(super) folder: &'a Path,
 }
 
-/// Each with its own keys.
+/// Each executor's name and the keys it accepts.
 const EXECUTORS: [(&str, &str); 6] = [
     ("constant-arrival-rate", "rate timeUnit duration preAllocatedVUs maxVUs"),
     ("ramping-arrival-rate", "startRate timeUnit stages preAllocatedVUs maxVUs"),
@@ -41,7 +41,7 @@ const ACTIONS: [(&str, &str); 7] = [
 ];
 const GRACE: Duration = Duration::from_secs(30);
 const VUS_MAX: u64 = 1_000_000;
-/// Of VUs, producers or consumers with connections of their own.
+/// Maximum number of VUs, producers or consumers that have their own connections.
 const CLIENTS_MAX: u64 = 20_000;
 const RATE_MAX: f64 = 1e7;
 
@@ -65,21 +65,21 @@ pub(super) fn read(name: &str, node: &Node<'_>, inherited: &Inherited<'_>) -> Pa
     if kind.ends_with("rate")
         && matches!(action, Action::Consume | Action::Transaction { from: Some(_), .. })
     {
-        return Err(node.wrong("members of a group must keep reading; give them `vus` and a `duration` instead of a rate"));
+        return Err(node.wrong("group members must keep reading, so a rate is not supported; set `vus` and `duration` instead"));
     }
     let executor = executor(kind, node, shares_clients)?;
     if executor.length().is_zero() {
-        return Err(node.wrong("it needs a `duration` or `stages` of more than 0s"));
+        return Err(node.wrong("`duration` or `stages` must be longer than 0s"));
     }
     let topics = node.at("topic").items().iter().map(Node::text).collect::<Parsed<Vec<_>>>()?;
     if topics.is_empty() && !matches!(action, Action::Admin(call) if call != AdminCall::ListOffsets)
     {
-        return Err(node.at("topic").wrong("is missing"));
+        return Err(node.at("topic").wrong("a value is required"));
     }
     let client = super::file::client(&node.at("client"), inherited.client.clone())?;
     if client.contains_key("bootstrap.servers") {
         return Err(node.wrong(
-            "all scenarios load one cluster; set bootstrap.servers in the file's own `client`",
+            "all scenarios must use the same cluster; set bootstrap.servers in the top-level `client`",
         ));
     }
     let mut tags = inherited.tags.clone();
@@ -144,7 +144,8 @@ fn action(name: &str, node: &Node<'_>) -> Parsed<Action> {
             };
             if 0 < readers.backlog && node.at("group").is_set() {
                 return Err(node.wrong(
-                    "a group drops members that wait for a `backlog`; leave out one of the two",
+                    "`backlog` cannot be combined with `group`: members would be removed from the group while \
+                     they wait",
                 ));
             }
             Action::Produce {
@@ -183,7 +184,7 @@ fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> Parsed<Executo
     }
     let unit = node.at("timeUnit").or(Duration::from_secs(1), Node::time)?.as_secs_f64();
     if unit == 0.0 {
-        return Err(node.at("timeUnit").wrong("must be more than 0s"));
+        return Err(node.at("timeUnit").wrong("must be greater than 0s"));
     }
     let level = |it: &Node<'_>| it.number(RATE_MAX * unit).map(|rate| rate / unit);
     let ramps = if kind == "constant-arrival-rate" {
@@ -192,7 +193,7 @@ fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> Parsed<Executo
         stages(node, node.at("startRate").or(0.0, level)?, level)?
     };
     let prepared = node.at("preAllocatedVUs").maybe(|it| it.whole(1..=vus_max))?;
-    // As in k6 there are no more VUs than were prepared, if the file gives only that number.
+    // As in k6, `maxVUs` defaults to `preAllocatedVUs` if that is set.
     let usual = prepared.unwrap_or(if shares_clients { 100_000 } else { 100 });
     let prepared = prepared.unwrap_or(1);
     Ok(Executor::Arrivals {
@@ -254,7 +255,7 @@ fn values(node: &Node<'_>, folder: &Path) -> Parsed<Values> {
 fn size(node: &Node<'_>) -> Parsed<Size> {
     let bytes = |it: &Node<'_>| match it.size()? as usize {
         bytes @ ..=VALUE_MAX => Ok(bytes),
-        _ => Err(it.wrong("a value has at most 100MiB")),
+        _ => Err(it.wrong("a value must be at most 100MiB")),
     };
     if !node.value.is_object() {
         return bytes(node).map(|bytes| Size::Between(bytes, bytes));
@@ -270,7 +271,7 @@ fn size(node: &Node<'_>) -> Parsed<Size> {
     if least <= most {
         Ok(Size::Between(least, most))
     } else {
-        Err(node.wrong("`min` is above `max`"))
+        Err(node.wrong("`min` must not be greater than `max`"))
     }
 }
 
@@ -306,7 +307,10 @@ fn about(action: &str, records: u64, executor: &Executor, start: Duration) -> St
         }
     };
     let each = if 1 < records { format!(", {records} records each") } else { String::new() };
-    let from =
-        if start.is_zero() { String::new() } else { format!(", from {}", time(millis(start))) };
+    let from = if start.is_zero() {
+        String::new()
+    } else {
+        format!(", starting at {}", time(millis(start)))
+    };
     format!("{action}, {pace}{each}{from}")
 }

@@ -1,4 +1,4 @@
-//! Reads YAML and TOML as one kind of tree, whose errors name their place.
+//! Reads YAML and TOML into a common tree whose errors include the key path.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,7 +14,7 @@ use crate::units::{parse_size, parse_time};
 
 pub(super) type Parsed<T> = Result<T, String>;
 
-/// A value with its place; a key that is missing has the value null.
+/// A value and its key path. A missing key has the value null.
 #[derive(Clone)]
 pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
@@ -27,7 +27,7 @@ pub(super) fn read_file(path: &Path, mebibytes_max: u64) -> Parsed<Vec<u8>> {
         .and_then(|file| file.take((mebibytes_max << 20) + 1).read_to_end(&mut bytes));
     match read.map_err(|error| error.to_string())? as u64 <= mebibytes_max << 20 {
         true => Ok(bytes),
-        false => Err(format!("the file is larger than the limit of {mebibytes_max} MiB")),
+        false => Err(format!("the file exceeds the limit of {mebibytes_max} MiB")),
     }
 }
 
@@ -35,21 +35,24 @@ pub(super) fn load(path: &Path) -> Parsed<Value> {
     let ends_in = |end: &str| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(end));
     if ends_in("js") || ends_in("ts") {
         return Err(
-            "scripts are not run; write its options as YAML or TOML (docs/load.md)".to_owned()
+            "k6 scripts are not supported; write the script's options as YAML or TOML (see docs/load.md)".to_owned()
         );
     }
     let text = ottla_console::text_of(&read_file(path, 4)?).map_err(|error| error.to_string())?;
     if ends_in("toml") {
-        // The library's own text quotes the line, which may have a password.
+        // The library's error message quotes the line, which may contain a password.
         return toml::from_str(&text).map_err(|error| {
             let before = text.get(..error.span().unwrap_or_default().start).unwrap_or_default();
             format!("line {}: {}", 1 + before.matches('\n').count(), error.message())
         });
     }
-    // This type refuses a key that stands twice.
+    // Parse into the YAML value type first, because it rejects duplicate keys.
     let mut yaml: serde_norway::Value = serde_norway::from_str(&text).map_err(|error| {
         let has_tabs = text.lines().any(|line| line.trim_start_matches(' ').starts_with('\t'));
-        format!("{error}{}", if has_tabs { "; YAML is indented with spaces, not tabs" } else { "" })
+        format!(
+            "{error}{}",
+            if has_tabs { "; YAML must be indented with spaces, not tabs" } else { "" }
+        )
     })?;
     yaml.apply_merge().map_err(|error| error.to_string())?;
     serde_json::to_value(yaml).map_err(|error| error.to_string())
@@ -74,7 +77,7 @@ impl<'a> Node<'a> {
         Self { value: self.value.get(key).unwrap_or(&Value::Null), path }
     }
 
-    /// Reads it if it is set.
+    /// Parses the value with `read`, or returns `default` if it is not set.
     pub(super) fn or<T>(&self, default: T, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<T> {
         if self.is_set() { read(self) } else { Ok(default) }
     }
@@ -87,11 +90,11 @@ impl<'a> Node<'a> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Object(all) => Ok(all.keys().map(|key| (key.as_str(), self.at(key))).collect()),
-            _ => Err(self.wrong("keys with values are expected here")),
+            _ => Err(self.wrong("expected a mapping")),
         }
     }
 
-    /// Refuses other keys than these, which are separated by spaces.
+    /// Rejects any key that is not in the space-separated list `keys`.
     pub(super) fn only(&self, keys: &str) -> Parsed<&Self> {
         match self
             .entries()?
@@ -103,7 +106,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// One value stands for a list of one.
+    /// The items of a list. A single value is treated as a one-item list.
     pub(super) fn items(&self) -> Vec<Self> {
         match self.value {
             Value::Null => Vec::new(),
@@ -120,8 +123,8 @@ impl<'a> Node<'a> {
         match self.value {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(self.value.to_string()),
-            Value::Null => Err(self.wrong("is missing")),
-            _ => Err(self.wrong("a single value is expected here")),
+            Value::Null => Err(self.wrong("a value is required")),
+            _ => Err(self.wrong("expected a single value")),
         }
     }
 
@@ -131,7 +134,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn whole(&self, range: RangeInclusive<u64>) -> Parsed<u64> {
-        let takes = format!("a whole number from {} to {}", range.start(), range.end());
+        let takes = format!("an integer from {} to {}", range.start(), range.end());
         self.parsed(&takes, |text| {
             text.replace('_', "").parse().ok().filter(|it| range.contains(it))
         })
@@ -164,7 +167,7 @@ impl<'a> Node<'a> {
             .ok_or_else(|| self.wrong(unknown(what, &text, all.iter().map(|it| it.0))))
     }
 
-    /// Nested keys are joined by dots, since TOML reads `linger.ms` as a table.
+    /// Flattens a mapping. Nested keys are joined with dots, because TOML parses `linger.ms` as a table.
     pub(super) fn pairs(&self) -> Parsed<BTreeMap<String, String>> {
         let mut all = BTreeMap::new();
         for (key, node) in self.entries()? {

@@ -1,8 +1,8 @@
-//! Opens a directory of arbitrary files, verifies it, reads from it and appends to it. Any of that
-//! may be refused, but must not panic or use much memory.
+//! Opens a directory of arbitrary files, verifies it, reads from it and appends to it. Each step may fail, but must not
+//! panic or use much memory.
 //!
-//! The input is a list of files. Random mutations never produce a valid checksum, so one kind of
-//! content is a valid batch, with an offset and then one modified byte that the input selects.
+//! The input is a list of files. Random mutations never produce a valid checksum, so file content can also be a valid
+//! batch, for which the input selects the offset and the bytes to overwrite.
 #![no_main]
 
 use std::ops::ControlFlow;
@@ -89,11 +89,11 @@ fuzz_target!(|input: &[u8]| {
     while !input.0.is_empty() {
         let path = Path::new(DIR).join(name(&mut input));
         let content = content(&mut input);
-        storage.create(&path).and_then(|file| file.write_at(&[&content], 0)).expect("a disk that works");
+        storage.create(&path).and_then(|file| file.write_at(&[&content], 0)).expect("no disk fault is injected");
     }
-    verify(&*storage, Path::new(DIR), &mut |_| ControlFlow::Continue(())).expect("a disk that works");
+    verify(&*storage, Path::new(DIR), &mut |_| ControlFlow::Continue(())).expect("no disk fault is injected");
     let info = OpenInfo {
-        partition: TopicPartition::parse("orders-0").expect("a name"),
+        partition: TopicPartition::parse("orders-0").expect("valid partition name"),
         topic_id: None,
         clean: flags & 1 != 0,
         recovery_point: Offset((point % 40).into()),
@@ -114,10 +114,9 @@ fuzz_target!(|input: &[u8]| {
     }
     let after = batch(1, 0).into();
     let prepared = log.config().prepare(after, AppendOrigin::Client, WallTime::from_millis(2)).expect("fine");
-    // A clean start trusts the end that the clean shutdown recorded; only the first append checks
-    // it.
+    // After a clean shutdown the recorded log end offset is trusted; only the first append checks it.
     if let Ok(info) = log.append(&prepared, LeaderEpoch(1000), WallTime::from_millis(2)) {
         assert_eq!(info.base_offset, end);
-        log.flush().expect("a disk that works");
+        log.flush().expect("no disk fault is injected");
     }
 });

@@ -14,38 +14,37 @@ use super::map::OffsetMap;
 use super::transactions::Transactions;
 use crate::txn_index::AbortedTransaction;
 
-/// The end of a producer's sequence.
+/// A producer's last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastRecord {
-    /// Last offset of its data; `None` if only a marker of it is known.
+    /// The producer's last data offset; `None` if only a transaction marker is known.
     pub(crate) offset: Option<Offset>,
     pub(crate) epoch: Option<ProducerEpoch>,
 }
 
-/// Constants of one compaction pass.
+/// Parameters that are fixed for one compaction pass.
 #[derive(Debug)]
 pub(crate) struct Rules {
     pub(crate) producers: HashMap<ProducerId, LastRecord>,
-    /// A batch that ends at this offset is kept, without records if necessary, so that the log does
-    /// not end earlier.
+    /// The batch that ends at this offset is retained, empty if necessary, so that the log's end offset is preserved.
     pub(crate) until: Offset,
     pub(crate) now: WallTime,
     pub(crate) delete_retention: Duration,
     pub(crate) limits: DecompressLimits,
 }
 
-/// Result for a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is removed.
+    /// The batch is removed.
     Gone,
-    /// It is kept unchanged.
+    /// The batch is retained unchanged.
     Same,
-    /// It is rewritten; [`Filter::written`] has the new batch.
+    /// The batch is rewritten; [`Filter::written`] returns the new batch.
     Rewritten,
 }
 
-/// Counters of one pass.
+/// Record counters for one pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) read: u64,
@@ -54,14 +53,14 @@ pub(crate) struct Counts {
     pub(crate) invalid: u64,
 }
 
-/// Why a batch cannot be filtered.
+/// An error while filtering a batch.
 #[derive(Debug)]
 pub(crate) enum FilterError {
     Batch(BatchError),
     Build(BuildError),
 }
 
-/// Filters one batch after the other, in the order of the log.
+/// Filters batches one at a time, in log order.
 #[derive(Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) transactions: Transactions,
@@ -72,14 +71,14 @@ pub(crate) struct Filter {
     written: Vec<u8>,
 }
 
-/// What is known about a batch before its records are read.
+/// The decisions that can be made about a batch before its records are read.
 #[derive(Clone, Copy, Debug)]
 struct Outlook {
-    /// None of its records is kept.
+    /// All records are discarded.
     discard: bool,
-    /// It is kept even without records.
+    /// The batch is retained even if it has no records left.
     keep_empty: bool,
-    /// It is the marker of a transaction that has no data left.
+    /// The batch is the marker of a transaction that has no data left.
     lone_marker: bool,
 }
 
@@ -201,7 +200,7 @@ impl Filter {
     }
 }
 
-/// Kind of a control batch; `None` if compaction has removed its record.
+/// The type of a control batch; `None` if compaction has removed its record.
 pub(crate) fn control_type(
     header: &BatchHeader,
     bytes: &[u8],

@@ -1,8 +1,8 @@
-//! The newest offset of each key, in bounded memory (Kafka's `SkimpyOffsetMap`).
+//! Maps each key to its latest offset, in bounded memory (Kafka's `SkimpyOffsetMap`).
 //!
-//! A key is identified only by its 128-bit XXH3 hash, so two keys with equal hashes would be
-//! confused. The caller draws a random seed, so that clients cannot construct such keys. An entry
-//! takes 24 bytes, and up to one more for the offsets that were replaced. Entries are never removed.
+//! A key is identified only by its 128-bit XXH3 hash, so two keys with equal hashes would be confused. The caller
+//! supplies a random seed so that clients cannot construct collisions. An entry takes 24 bytes, plus up to one byte for
+//! the bitmap of superseded offsets. Entries are never removed.
 
 use ottla_types::Offset;
 use twox_hash::XxHash3_128;
@@ -14,17 +14,17 @@ const ENTRY_LEN: usize = size_of::<Entry>();
 /// that a lookup costs one cache miss.
 type Entry = [u64; 3];
 
-/// The newest offset of every key in a part of a log.
+/// The latest offset of every key in a range of a log.
 #[derive(Debug)]
 pub struct OffsetMap {
     seed: u64,
-    /// Number of entries that fit into the memory; at most `keys_max` of them are used.
+    /// Number of entries that fit in the memory budget; at most `keys_max` of them are used.
     slots: usize,
     keys_max: usize,
     keys: usize,
     entries: Vec<Entry>,
-    /// A bit for each of the offsets from `first` on, set if a later record has the same key. Most
-    /// records are removed, and these need no second lookup.
+    /// One bit per offset from `first` on, set if a later record has the same key. Most records are removed, and the
+    /// bit saves them a second lookup.
     replaced: Vec<u64>,
     first: Option<Offset>,
     latest: Option<Offset>,
@@ -33,29 +33,29 @@ pub struct OffsetMap {
 /// Size limits of an offset map.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MapSettings {
-    /// Most memory in bytes; each key takes 24.
+    /// Maximum memory in bytes; each key takes 24.
     pub memory: usize,
-    /// Fraction of the entries, between 0 and 1, at which the map is full.
+    /// Load factor, between 0 and 1, at which the map is full.
     pub load: f64,
     /// Random seed from the caller, so that clients cannot construct keys with equal hashes.
     pub seed: u64,
 }
 
 impl OffsetMap {
-    /// An empty map; `keys_expected` limits the memory that is allocated now.
+    /// Creates an empty map; `keys_expected` limits the memory that is allocated.
     pub(crate) fn new(settings: MapSettings, keys_expected: u64) -> Self {
         let MapSettings { memory, load, seed } = settings;
         let slots = memory / ENTRY_LEN;
         let keys_max = part_of(slots, load);
         let expected = usize::try_from(keys_expected).unwrap_or(usize::MAX);
-        // A third of the entries stays free, so that lookups are short.
+        // Keep a third of the entries free, so that probe sequences are short.
         let room = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
         let (entries, replaced) =
             (vec![[0; 3]; room], vec![0; expected.div_ceil(64).min(room / 8)]);
         Self { seed, slots, keys_max, keys: 0, entries, replaced, first: None, latest: None }
     }
 
-    /// Whether it has room for at least one key; otherwise compaction makes no progress.
+    /// Whether the map can hold at least one key; otherwise compaction makes no progress.
     pub fn is_usable(&self) -> bool {
         self.keys_max > 0
     }
@@ -70,16 +70,16 @@ impl OffsetMap {
         self.latest
     }
 
-    /// Stores the offsets of keys; returns how many, which is fewer if the map is full.
+    /// Stores the keys' offsets. Returns the number stored, which is less than `keys.len()` if the map fills up.
     pub(crate) fn put_all(&mut self, keys: &[([u64; 2], Offset)]) -> usize {
-        // These loads do not depend on each other, so the processor waits for memory once for all.
+        // Prefetch: these loads are independent, so the CPU overlaps their cache misses.
         let touched = keys.iter().filter_map(|(hash, _)| self.entries.get(self.start(*hash)));
         std::hint::black_box(touched.fold(0, |all, entry| all | entry[0] | entry[2]));
         keys.iter().take_while(|(hash, offset)| self.put(*hash, *offset)).count()
     }
 
     fn put(&mut self, hash: [u64; 2], offset: Offset) -> bool {
-        // As in Kafka, a full map also refuses keys that it contains.
+        // As in Kafka, a full map also rejects keys that it already contains.
         if self.keys_max <= self.keys {
             return false;
         }
@@ -97,7 +97,8 @@ impl OffsetMap {
         true
     }
 
-    /// Whether a later record is known to have the key of this one. If not, [`Self::get`] tells.
+    /// Whether a later record is known to have the same key as the record at `offset`. If false, use [`Self::get`] to
+    /// find out.
     pub(crate) fn is_replaced(&self, offset: Offset) -> bool {
         self.bit(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
     }
@@ -107,13 +108,13 @@ impl OffsetMap {
         (number / 64 < self.replaced.len()).then_some((number / 64, 1 << (number % 64)))
     }
 
-    /// Newest offset of a key.
+    /// The latest offset of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let at = self.find(self.hash(key))?;
         self.entries[at][2].checked_sub(1).map(Offset)
     }
 
-    /// Notes that all records up to `offset` are in the map.
+    /// Marks all records up to `offset` as covered by the map.
     pub(crate) fn cover(&mut self, offset: Offset) {
         self.latest = Some(offset);
     }
@@ -124,12 +125,12 @@ impl OffsetMap {
         [half(hash >> 64), half(hash)]
     }
 
-    /// Maps a hash evenly to a first entry.
+    /// Maps a hash uniformly to the first slot to probe.
     fn start(&self, [upper, _]: [u64; 2]) -> usize {
         usize::try_from((u128::from(upper) * self.entries.len() as u128) >> 64).unwrap_or(0)
     }
 
-    /// The entry of a hash, or the free entry for it; `None` if all entries are used by other keys.
+    /// The slot that holds a hash, or the free slot for it; `None` if other keys occupy all slots.
     fn find(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
         let start = self.start([upper, lower]);
         let (before, from) = self.entries.split_at(start.min(self.entries.len()));
@@ -140,7 +141,7 @@ impl OffsetMap {
 }
 
 /// The ratio of two numbers; 0 if `whole` is 0.
-#[allow(clippy::cast_precision_loss, reason = "a ratio needs no 64 bits")]
+#[allow(clippy::cast_precision_loss, reason = "a ratio does not need 64 bits of precision")]
 pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
@@ -149,7 +150,7 @@ pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a part of a number of slots, which the cast cuts to a whole one as Kafka does"
+    reason = "a fraction of the slot count, truncated to an integer as in Kafka"
 )]
 fn part_of(slots: usize, load: f64) -> usize {
     ((slots as f64 * load) as usize).min(slots)
@@ -174,7 +175,7 @@ mod tests {
         }
         assert_eq!(map.get(b"none"), None);
         let replaced = (0..3000).filter(|offset| map.is_replaced(Offset(*offset)));
-        assert!(replaced.eq(0..960), "as far as there are bits");
+        assert!(replaced.eq(0..960), "limited by the size of the bitmap");
         assert_eq!(map.latest(), Some(Offset(2999)));
         assert!((map.utilization() - 0.7).abs() < 1e-9);
     }
@@ -186,7 +187,7 @@ mod tests {
             assert!(map.put(map.hash(&[b'a' + u8::try_from(offset).unwrap()]), Offset(offset)));
         }
         assert!(!map.put(map.hash(b"z"), Offset(5)));
-        assert!(!map.put(map.hash(b"a"), Offset(5)), "not even a key that is known");
+        assert!(!map.put(map.hash(b"a"), Offset(5)), "a full map rejects existing keys too");
         assert_eq!(map.get(b"a"), Some(Offset(0)));
         assert_eq!(map.latest(), Some(Offset(4)));
         assert!(!OffsetMap::new(MapSettings { memory: 23, load: 1.0, seed: 0 }, 10).is_usable());

@@ -1,13 +1,12 @@
-//! Compaction: keeps only the newest record of each key (KIP-58, KIP-534).
+//! Log compaction: retains only the latest record of each key (KIP-58, KIP-534).
 //!
-//! [`PartitionLog::prepare_compaction`] selects the segments, under the partition's lock. Without
-//! the lock, [`CompactionJob::index`] reads the dirty part and stores the newest offset of each
-//! key, and [`CompactionJob::clean_next`] rewrites one group of segments after the other. Under the
-//! lock again, [`PartitionLog::complete_compaction`] replaces the old segments of a group. The
-//! caller decides when, how fast and in which thread this happens.
+//! [`PartitionLog::prepare_compaction`] selects the segments under the partition lock. Without the lock,
+//! [`CompactionJob::index`] builds the offset map from the dirty section, and [`CompactionJob::clean_next`] rewrites
+//! one group of segments at a time. Under the lock again, [`PartitionLog::complete_compaction`] swaps in the group's
+//! cleaned segments. The caller controls scheduling, throttling and threading.
 //!
-//! The time of the pass is an argument. Records that are not on disk yet are ignored: otherwise a
-//! crash could lose the newest value of a key whose older values are gone already.
+//! The current time is passed as an argument. Unflushed records are ignored: otherwise a crash could lose the latest
+//! value of a key whose older values have already been removed.
 //!
 //! [`PartitionLog::prepare_compaction`]: crate::PartitionLog::prepare_compaction
 //! [`PartitionLog::complete_compaction`]: crate::PartitionLog::complete_compaction
@@ -47,37 +46,37 @@ use filter::{Fate, Filter, FilterError, control_type};
 use output::{Output, remove_cleaned};
 use transactions::Transactions;
 
-/// Called with the number of bytes read or written since the last call; it may wait, or end the
+/// Throttling callback, called with the number of bytes read or written since the last call. It may block, or abort the
 /// pass.
 pub type Pace<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
-/// Why a log was not compacted completely; the log is still intact.
+/// The reason a compaction pass did not finish; the log is still intact.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompactionError {
-    /// The caller ended the pass, or the log was truncated, moved or deleted meanwhile.
+    /// The caller aborted the pass, or the log was truncated, moved or deleted in the meantime.
     #[error("compaction was aborted")]
     Aborted,
-    /// The map has no room for even one key.
-    #[error("the offset map has no room for a single key")]
+    /// The offset map is too small for even one key.
+    #[error("the offset map is too small to hold a single key")]
     NoRoom,
-    /// A segment is damaged, or cannot be read.
-    #[error("a segment cannot be compacted")]
+    /// A segment is corrupt, or cannot be read.
+    #[error("failed to read a segment for compaction")]
     Read(#[from] ReadError),
     /// A batch could not be rewritten.
-    #[error("a batch of segment {segment} cannot be rewritten")]
+    #[error("failed to rewrite a batch in segment {segment}")]
     Build {
-        /// First offset of the segment.
+        /// The segment's base offset.
         segment: Offset,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: BuildError,
     },
     /// A new segment could not be written.
-    #[error("a compacted segment cannot be written")]
+    #[error("failed to write a cleaned segment")]
     Write(#[source] io::Error),
-    /// The new segments could not be put in place.
-    #[error("compacted segments cannot be put in place")]
+    /// The cleaned segments could not be swapped in.
+    #[error("failed to swap in the cleaned segments")]
     Log(#[from] LogError),
 }
 
@@ -85,31 +84,30 @@ pub enum CompactionError {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CompactionStats {
-    /// Bytes read to fill the map.
+    /// Bytes read to build the offset map.
     pub indexed_bytes: u64,
-    /// Records read to fill the map.
+    /// Records read to build the offset map.
     pub indexed_records: u64,
     /// Bytes read in order to rewrite segments.
     pub read_bytes: u64,
-    /// Bytes of the new segments.
+    /// Bytes written to the new segments.
     pub written_bytes: u64,
-    /// Records read in order to rewrite segments, without those of batches that were removed as a
-    /// whole.
+    /// Records read in order to rewrite segments, excluding batches that were discarded entirely.
     pub read_records: u64,
-    /// Records of the new segments.
+    /// Records written to the new segments.
     pub written_records: u64,
-    /// Removed records without a key.
+    /// Records removed because they have no key.
     pub invalid_records: u64,
     /// Fraction of the map that was used, between 0 and 1.
     pub map_utilization: f64,
 }
 
-/// A segment at the time when the job was prepared.
+/// A segment's state when the job was prepared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SourceSegment {
     pub(crate) facts: SegmentFacts,
     pub(crate) modified: WallTime,
-    /// First offset of the next segment.
+    /// The base offset of the next segment.
     pub(crate) next_base: Offset,
 }
 
@@ -122,7 +120,7 @@ pub(crate) struct Running {
 
 /// One pass of compaction over a log.
 #[derive(Debug)]
-#[must_use = "a job that is not run compacts nothing"]
+#[must_use = "a compaction job does nothing unless it is run"]
 pub struct CompactionJob<S: Storage> {
     home: Home<S>,
     running: Arc<Running>,
@@ -143,23 +141,23 @@ pub struct CompactionJob<S: Storage> {
 ///
 /// [`PartitionLog::complete_compaction`]: crate::PartitionLog::complete_compaction
 #[derive(Debug)]
-#[must_use = "the files take space, and the log is as large as before"]
+#[must_use = "cleaned segments waste disk space unless they are swapped in or discarded"]
 pub struct CleanedSegments<S: Storage> {
     pub(crate) home: Home<S>,
     pub(crate) running: Arc<Running>,
-    /// First offsets of the segments to replace.
+    /// Base offsets of the segments to replace.
     pub(crate) old: Vec<Offset>,
     pub(crate) new: Vec<CleanedSegment>,
 }
 
 impl<S: Storage> CleanedSegments<S> {
-    /// Removes the files of the new segments.
+    /// Deletes the new segments' files.
     ///
     /// # Errors
-    /// The disk failed. The next start removes the files.
+    /// Fails on an I/O error. The files are then deleted at the next startup.
     pub fn discard(self) -> io::Result<()> {
         let remove = || self.new.iter().try_for_each(|new| remove_cleaned(&self.home, new.base));
-        // Without the lease the directory is being deleted, or was opened again.
+        // If the lease was revoked, the directory is being deleted or was reopened.
         self.running.lease.hold(remove).unwrap_or(Ok(()))
     }
 }
@@ -204,12 +202,12 @@ impl<S: Storage> CompactionJob<S> {
         self.cleanable
     }
 
-    /// An empty map for this pass, no larger than the dirty part requires.
+    /// Creates an empty offset map for this pass, no larger than the dirty section requires.
     pub fn offset_map(&self, settings: MapSettings) -> OffsetMap {
         OffsetMap::new(settings, self.cleanable.until.since(self.cleanable.first_dirty))
     }
 
-    /// Offset up to which the log is compacted once all groups are in place; known after
+    /// The offset up to which the log is compacted once all groups are swapped in; valid after
     /// [`CompactionJob::index`].
     pub fn cleaned_to(&self) -> Offset {
         self.cleaned_to
@@ -226,11 +224,11 @@ impl<S: Storage> CompactionJob<S> {
         }
     }
 
-    /// Reads the dirty part of the log and stores the newest offset of every key, until the map is
-    /// full. Call it once, with an empty map and without the partition's lock.
+    /// Builds the offset map: reads the dirty section of the log and stores the latest offset of every key, until the
+    /// map is full. Call it once, with an empty map and without the partition lock.
     ///
     /// # Errors
-    /// A segment cannot be read, the map has no room for any key, or the pass was aborted.
+    /// Fails if a segment cannot be read, the map is too small for a single key, or the pass was aborted.
     pub fn index(&mut self, map: &mut OffsetMap, pace: Pace<'_>) -> Result<(), CompactionError> {
         if !map.is_usable() {
             return Err(CompactionError::NoRoom);
@@ -260,7 +258,7 @@ impl<S: Storage> CompactionJob<S> {
         Ok(())
     }
 
-    /// Stores the keys of one segment; returns false if the map is full.
+    /// Adds one segment's keys to the map; returns false if the map is full.
     fn index_segment(
         &mut self,
         segment: SourceSegment,
@@ -299,13 +297,12 @@ impl<S: Storage> CompactionJob<S> {
         self.go_on(paced, pace).map(|()| true)
     }
 
-    /// Rewrites the next group of segments; returns `None` after the last. Call it after
-    /// [`CompactionJob::index`] with the same map, without the partition's lock, and complete each
-    /// group before the next.
+    /// Rewrites the next group of segments; returns `None` after the last. Call it after [`CompactionJob::index`] with
+    /// the same map, without the partition lock, and complete each group before the next.
     ///
     /// # Errors
-    /// A segment cannot be read, the new one cannot be written, or the pass was aborted. Groups
-    /// that were completed before stay compacted.
+    /// Fails if a segment cannot be read, the new segment cannot be written, or the pass was aborted. Groups that were
+    /// already completed stay compacted.
     pub fn clean_next(
         &mut self,
         map: &OffsetMap,
@@ -327,7 +324,7 @@ impl<S: Storage> CompactionJob<S> {
             }
             Err(error) => {
                 for base in begun {
-                    // The next pass or the next start removes what cannot be removed now.
+                    // Files that cannot be deleted now are deleted by the next pass or at the next startup.
                     let _ = self.write(|home| remove_cleaned(home, base));
                 }
                 Err(error)
@@ -408,12 +405,13 @@ impl<S: Storage> CompactionJob<S> {
         mut output: Output<S::File>,
         modified: WallTime,
     ) -> Result<CleanedSegment, CompactionError> {
-        // The long sync needs no path, so a deletion of the log does not wait for it.
+        // The slow sync runs outside the lease, as it needs no path, so it does not block deletion of the log.
         output.sync(modified).map_err(CompactionError::Write)?;
         self.write(|home| output.finish(home, modified))
     }
 
-    /// Runs a step that changes the log's directory, unless the path may name another one by now.
+    /// Runs an operation that modifies the log's directory, unless the lease was revoked and the path may now refer to
+    /// a different directory.
     fn write<T>(&self, step: impl FnOnce(&Home<S>) -> io::Result<T>) -> Result<T, CompactionError> {
         let written = self.running.lease.hold(|| step(&self.home));
         written.ok_or(CompactionError::Aborted)?.map_err(CompactionError::Write)
@@ -424,7 +422,7 @@ impl<S: Storage> CompactionJob<S> {
         if ended { Err(CompactionError::Aborted) } else { Ok(()) }
     }
 
-    // If a segment is missing, the log was truncated, moved or deleted meanwhile.
+    // A missing segment means that the log was truncated, moved or deleted in the meantime.
     fn open(&self, base: Offset) -> Result<S::File, CompactionError> {
         match self.home.storage.open(&self.home.dir.join(file_name(base, LOG_SUFFIX))) {
             Ok(file) => Ok(file),
@@ -434,15 +432,15 @@ impl<S: Storage> CompactionJob<S> {
     }
 }
 
-/// Removes the files that a failed pass has left. Recovery would take such a file as a sign that the
-/// `.swap` files after it are incomplete, and remove those although they have replaced segments.
+/// Deletes the `.cleaned` files left by a failed pass. Recovery would take such a file to mean that the `.swap` files
+/// after it are incomplete, and would delete them although they have already replaced segments.
 fn remove_leftovers<S: Storage>(home: &Home<S>) -> io::Result<()> {
     let entries = home.storage.list(&home.dir)?;
     let mut leftovers = entries.iter().filter(|entry| entry.name.ends_with(CLEANED_SUFFIX));
     leftovers.try_for_each(|entry| home.storage.remove_file(&entry.path))
 }
 
-/// Stores the keys of one batch; returns the number of records read, and whether the map is full.
+/// Adds one batch's keys to the map; returns the number of records read, and whether the map is full.
 fn index_batch(
     rules: &Rules,
     map: &mut OffsetMap,
@@ -491,5 +489,5 @@ fn aborted_in(
 
 /// Kafka's default: half of `log.cleaner.io.buffer.size`.
 const BUFFER_BYTES: usize = 256 << 10;
-/// About as many cache misses as a processor can wait for at a time.
+/// Roughly the number of cache misses that a CPU can have outstanding.
 const KEYS_AT_ONCE: usize = 16;

@@ -1,4 +1,4 @@
-//! Writes compacted segments, under names that mark them as not yet part of the log.
+//! Writes compacted segments to `.cleaned` files, which are not yet part of the log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::segment::{Home, Segment};
 use crate::storage::{Storage, StorageFile, if_exists, sync_file};
 use crate::txn_index::AbortedTransaction;
 
-/// Suffixes of a segment's files. The log is first, because recovery looks for it.
+/// The suffixes of a segment's files. `.log` comes first, because recovery looks for it.
 pub(crate) const SEGMENT_SUFFIXES: [&str; 4] =
     [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
 
@@ -46,8 +46,8 @@ impl<F: StorageFile> Output<F> {
         Ok(Self { segment, file, buffer: Vec::new(), position: 0 })
     }
 
-    /// Whether the segment has room for a batch: Kafka's limits come from the size of numbers in
-    /// the indexes. The first batch always fits.
+    /// Whether a batch fits in the segment. As in Kafka, positions and relative offsets must fit the indexes' 32-bit
+    /// fields. The first batch always fits.
     pub(crate) fn has_room(&self, header: &BatchHeader) -> bool {
         let most = u64::from(i32::MAX.unsigned_abs());
         let bytes = self.segment.size() + header.total_len() as u64;
@@ -55,7 +55,7 @@ impl<F: StorageFile> Output<F> {
         self.segment.size() == 0 || (bytes <= most && span <= most)
     }
 
-    /// Adds a batch; writes to the file once `flush_at` bytes are collected.
+    /// Appends a batch; writes to the file once `flush_at` bytes are buffered.
     pub(crate) fn push(
         &mut self,
         header: &BatchHeader,
@@ -77,7 +77,7 @@ impl<F: StorageFile> Output<F> {
         self.file.write_at(&[&self.buffer], self.position)?;
         self.position += self.buffer.len() as u64;
         self.buffer.clear();
-        assert!(self.position == self.segment.size(), "every byte is accounted for");
+        assert!(self.position == self.segment.size(), "the file position matches the segment size");
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl<F: StorageFile> Output<F> {
         sync_file(&*self.file)
     }
 
-    /// Writes and syncs the indexes, but not the names, after [`Output::sync`].
+    /// Writes and syncs the indexes, but not the directory. Call it after [`Output::sync`].
     pub(crate) fn finish<S: Storage<File = F>>(
         mut self,
         home: &Home<S>,
@@ -109,7 +109,7 @@ pub(crate) fn cleaned_path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
     dir.join(format!("{}{CLEANED_SUFFIX}", file_name(base, suffix)))
 }
 
-/// Removes all files of a compacted segment that is not needed.
+/// Deletes all files of a discarded cleaned segment.
 pub(crate) fn remove_cleaned<S: Storage>(home: &Home<S>, base: Offset) -> io::Result<()> {
     for suffix in SEGMENT_SUFFIXES {
         if_exists(home.storage.remove_file(&cleaned_path(&home.dir, base, suffix)))?;

@@ -10,21 +10,20 @@ use ottla_types::{Offset, WallTime};
 
 use super::map::ratio;
 
-/// The part of a log that can be compacted, and how dirty it is.
+/// The cleanable range of a log, and how dirty it is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cleanable {
     /// Offset up to which the log has been compacted.
     pub first_dirty: Offset,
-    /// End of the part that can be compacted; always the start of a segment.
+    /// The first uncleanable offset; always a segment's base offset.
     pub until: Offset,
-    /// Bytes of segments that begin before `first_dirty`.
+    /// Total size of the segments that begin before `first_dirty`.
     pub clean_bytes: u64,
-    /// Bytes of segments between `first_dirty` and `until`.
+    /// Total size of the segments between `first_dirty` and `until`.
     pub dirty_bytes: u64,
     /// How much longer than `max.compaction.lag.ms` the oldest record has waited.
     pub delay: Duration,
-    /// Whether the stored offset of the last compaction is outside of the log, so that the whole
-    /// log counts as dirty.
+    /// Whether the checkpointed first dirty offset is out of range, so that the entire log is treated as dirty.
     pub restarts: bool,
 }
 
@@ -34,13 +33,13 @@ impl Cleanable {
         ratio(self.dirty_bytes, self.clean_bytes + self.dirty_bytes)
     }
 
-    /// Whether it is dirty enough, or a record has waited too long.
+    /// Whether the dirty ratio exceeds `ratio_min`, or a record has exceeded the maximum compaction lag.
     pub fn is_due(&self, ratio_min: f64) -> bool {
         (self.delay > Duration::ZERO && self.dirty_bytes > 0) || self.ratio() > ratio_min
     }
 }
 
-/// Data of a closed segment.
+/// The base offset and file sizes of a closed segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SegmentFacts {
     pub(crate) base: Offset,
@@ -49,7 +48,7 @@ pub(crate) struct SegmentFacts {
     pub(crate) time_index_bytes: u64,
 }
 
-/// Start of the dirty part of a log, and whether compaction starts over.
+/// Returns the first dirty offset, and whether it was reset because the checkpoint is out of range.
 pub(crate) fn first_dirty(
     cleaned_to: Option<Offset>,
     start: Offset,
@@ -62,7 +61,7 @@ pub(crate) fn first_dirty(
     }
 }
 
-/// How much the oldest of these timestamps exceeds `lag_max`. Timestamps of 0 or less are ignored.
+/// How far the age of the oldest timestamp exceeds `lag_max`. Timestamps of 0 or less are ignored.
 pub(crate) fn delay(
     first_timestamps: impl Iterator<Item = i64>,
     lag_max: Duration,
@@ -73,7 +72,7 @@ pub(crate) fn delay(
     Duration::from_millis(u64::try_from(until.saturating_sub(oldest)).unwrap_or(0))
 }
 
-/// Range of the closed segments with offsets in `from..to`; `bases` are their base offsets.
+/// The index range of the closed segments that hold offsets in `from..to`; `bases` are their base offsets.
 pub(crate) fn holding(bases: &[Offset], from: Offset, to: Offset) -> Range<usize> {
     let end = bases.partition_point(|&base| base < to);
     if to <= from {
@@ -83,7 +82,7 @@ pub(crate) fn holding(bases: &[Offset], from: Offset, to: Offset) -> Range<usize
     start.min(end)..end
 }
 
-/// Groups of segments that are merged into one each. All segments begin before `until`.
+/// Groups segments by size; each group is merged into one segment. All segments begin before `until`.
 pub(crate) fn groups(
     segments: &[SegmentFacts],
     segment_bytes: u64,
@@ -137,7 +136,7 @@ mod tests {
             let lens: Vec<_> = got.iter().map(Range::len).collect();
             assert_eq!(lens, expected, "{segments:?}");
             let all: Vec<_> = got.into_iter().flatten().collect();
-            assert!(all.into_iter().eq(0..segments.len()), "in order");
+            assert!(all.into_iter().eq(0..segments.len()), "groups cover all segments in order");
         };
         let four = [(0, 400), (10, 500), (20, 200), (30, 100)];
         check(&four, 1000, 1000, 40, &[2, 2]);
@@ -192,13 +191,13 @@ mod tests {
             delay: Duration::ZERO,
             restarts: false,
         };
-        assert!(!cleanable.is_due(0.5), "as dirty as it may be");
+        assert!(!cleanable.is_due(0.5), "the ratio only equals the threshold");
         assert!(cleanable.is_due(0.49));
         cleanable.delay = Duration::from_millis(1);
         assert!(cleanable.is_due(1.0));
         cleanable.dirty_bytes = 0;
-        assert!(!cleanable.is_due(0.5), "nothing can be done");
+        assert!(!cleanable.is_due(0.5), "no dirty bytes");
         cleanable.clean_bytes = 0;
-        assert!(!cleanable.is_due(0.0), "nothing is there");
+        assert!(!cleanable.is_due(0.0), "the log is empty");
     }
 }

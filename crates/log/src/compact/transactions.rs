@@ -1,7 +1,7 @@
 //! Finds batches of aborted transactions, and markers whose transactions still have data (Kafka's
 //! `CleanedTransactionMetadata`).
 //!
-//! The input are the batches of a log in order, and the aborted transactions of its index.
+//! The input is a log's batches in order, and the aborted transactions from its transaction index.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,7 +10,7 @@ use ottla_types::{Offset, ProducerId};
 
 use crate::txn_index::AbortedTransaction;
 
-/// An aborted transaction that the current position is in.
+/// An aborted transaction that is ongoing at the current position.
 #[derive(Debug)]
 struct Aborted {
     entry: AbortedTransaction,
@@ -22,7 +22,7 @@ struct Aborted {
 pub(crate) struct Transactions {
     committing: HashSet<ProducerId>,
     aborting: HashMap<ProducerId, Aborted>,
-    /// Later aborted transactions, by first offset; no two have the same.
+    /// Aborted transactions that start later, keyed by their unique first offset.
     ahead: BTreeMap<Offset, AbortedTransaction>,
 }
 

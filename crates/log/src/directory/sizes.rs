@@ -1,8 +1,8 @@
-//! The size of each log at a clean shutdown. A clean start reads no batch, so only this shows that a segment was
-//! shortened or removed meanwhile.
+//! Records the size of each log at a clean shutdown. Startup after a clean shutdown reads no batches, so only this file
+//! reveals that a segment was truncated or deleted while the broker was down.
 //!
-//! Kafka and older releases change logs without updating the file. So it is discarded beside their clean-shutdown marker,
-//! and a line holds only while the checkpoints have the offsets that they had when it was written.
+//! Kafka and older releases modify logs without updating the file. It is therefore discarded if their clean-shutdown
+//! marker is found, and a line is valid only while the checkpoints contain the same offsets as when it was written.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,13 +17,13 @@ use crate::storage::{Shortage, Storage, if_exists, sync_names};
 
 const VERSION: u32 = 1;
 
-/// The extent of a log's segments.
+/// The first base offset and total size of a log's segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogSize {
     /// Base offset of the first segment.
     pub first: Offset,
-    /// Bytes of all segments.
+    /// Total size of all segments.
     pub bytes: u64,
 }
 
@@ -33,7 +33,7 @@ impl LogSize {
         Self { first: log.first_segment_base(), bytes: log.size_bytes() as u64 }
     }
 
-    /// Whether bytes are missing that are not merely the oldest segments.
+    /// Whether the log is smaller than `stored` although its oldest segment is the same.
     pub fn lacks_bytes_of(self, stored: Self) -> bool {
         self.first == stored.first && self.bytes < stored.bytes
     }
@@ -46,7 +46,7 @@ pub type LogSizes = BTreeMap<TopicPartition, LogSize>;
 struct Line {
     partition: TopicPartition,
     size: LogSize,
-    /// The recovery point and the cleaner's offset.
+    /// The recovery point and the cleaner checkpoint offset.
     checkpointed: [u64; 2],
 }
 
@@ -65,7 +65,7 @@ impl Line {
 
 /// The content of the file.
 struct SizesFile {
-    /// That of the clean-shutdown marker that was written with it.
+    /// The broker epoch of the clean-shutdown marker that was written with this file.
     epoch: Option<BrokerEpoch>,
     lines: Vec<Line>,
 }
@@ -82,14 +82,15 @@ impl SizesFile {
         for Line { partition, size, checkpointed: [recovery_point, cleaned_to] } in &self.lines {
             let LogSize { first, bytes } = size;
             writeln!(text, "{partition} {first} {bytes} {recovery_point} {cleaned_to}")
-                .expect("a string can grow");
+                .expect("writing to a String cannot fail");
         }
         text
     }
 }
 
 impl<S: Storage> LogDirectory<S> {
-    /// Stores the sizes of closed logs, after the checkpoints and before the clean-shutdown marker with this epoch.
+    /// Stores the sizes of closed logs. Call it after writing the checkpoints and before writing the clean-shutdown
+    /// marker with this epoch.
     ///
     /// # Errors
     /// The disk failed or is full.
@@ -104,7 +105,7 @@ impl<S: Storage> LogDirectory<S> {
         self.replace_sizes(&SizesFile { epoch, lines: sizes.into_iter().map(line).collect() })
     }
 
-    /// The stored sizes that still hold. Others are removed from the file.
+    /// Returns the stored sizes that are still valid, and removes the rest from the file.
     ///
     /// # Errors
     /// The disk failed.
@@ -115,7 +116,8 @@ impl<S: Storage> LogDirectory<S> {
         Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
     }
 
-    /// Removes all stored sizes but those for which `keeps` is true. A log may change only after its size is removed.
+    /// Retains only the stored sizes for which `keep` returns true. A log may be modified only after its size is
+    /// removed.
     ///
     /// # Errors
     /// The disk failed.
@@ -130,7 +132,7 @@ impl<S: Storage> LogDirectory<S> {
         }
     }
 
-    /// Whether the segments of a closed log lack bytes of its stored size.
+    /// Whether a closed log's segments are smaller than its stored size.
     ///
     /// # Errors
     /// The disk failed.
@@ -174,7 +176,7 @@ impl<S: Storage> LogDirectory<S> {
         let before = file.lines.len();
         file.lines.retain(keeps);
         match (file.lines.len() < before).then(|| self.replace_sizes(&file)) {
-            // A stale line would be taken for a change.
+            // A stale line would be mistaken for an external modification.
             Some(Err(error)) if Shortage::of(&error).is_some() => self.remove_sizes()?,
             replaced => replaced.unwrap_or(Ok(()))?,
         }
@@ -200,7 +202,7 @@ impl<S: Storage> LogDirectory<S> {
     /// Looks up the offsets of [`Line::checkpointed`].
     fn checkpointed(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
         let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
-            // Compaction starts over without it.
+            // Without this checkpoint, compaction starts over.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             offsets => offsets?,
         };

@@ -1,8 +1,8 @@
-//! Format of the journal: frames with records of several partitions, each written and synced at
-//! once.
+//! The journal's format: a sequence of frames. A frame holds records of several partitions, and is written and synced
+//! as a unit.
 //!
-//! A frame begins at a multiple of [`ALIGNMENT`]. The next one is written only after it was synced,
-//! so a complete frame proves that all earlier ones are complete.
+//! A frame begins at a multiple of [`ALIGNMENT`]. A frame is written only after the previous one was synced, so a
+//! complete frame proves that all earlier ones are complete.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, DecodeErrorKind, Reader};
@@ -13,19 +13,19 @@ use super::Incarnation;
 
 /// First bytes of a frame: `OTLJ`.
 const MAGIC: u32 = 0x4f54_4c4a;
-/// Version of the format; newer versions are refused.
+/// Version of the format; newer versions are rejected.
 pub(super) const VERSION: u16 = 2;
-/// Length of a header: magic 4, version 2, zero 2, CRC-32C of everything after it 4, length of the
-/// entries 4, id of the log directory 16, number of the file 8, number of the frame in the file 8.
+/// Length of a frame header. Fields, in bytes: magic 4, version 2, zero 2, CRC-32C of everything after it 4, length of
+/// the entries 4, log directory id 16, file number 8, frame number within the file 8.
 pub(super) const HEADER_LEN: usize = 48;
 const CRC_AT: usize = 8;
 const CRC_FROM: usize = 12;
-/// Alignment for direct I/O: the sizes of disk blocks and memory pages are this, or divide it.
+/// Alignment for direct I/O: a multiple of the disk block size and the memory page size.
 pub(super) const ALIGNMENT: u64 = ALIGNED as u64;
 const ALIGNED: usize = 4096;
-/// Most bytes of entries in a frame; larger appends are synced in their segments.
+/// Maximum total size of a frame's entries; larger appends are synced in their segments.
 pub(super) const ENTRIES_MAX: usize = 16 << 20;
-/// Memory that is kept between two frames, in bytes.
+/// Maximum buffer size that is retained between frames, in bytes.
 const MEMORY_KEPT: usize = 2 << 20;
 
 /// Header of a frame.
@@ -40,7 +40,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Parses a header; `None` if there is none.
+    /// Parses a header; `None` if the bytes are not a valid header.
     pub(super) fn parse(bytes: &[u8; HEADER_LEN]) -> Option<Self> {
         let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
         let mut parse = || -> Result<Option<Self>, DecodeError> {
@@ -71,7 +71,7 @@ impl Header {
         ((HEADER_LEN + self.len) as u64).next_multiple_of(ALIGNMENT)
     }
 
-    /// Checks the checksum of a frame, given with its header and entries.
+    /// Verifies the checksum of `frame`, which must include the header and the entries.
     pub(super) fn proves(&self, frame: &[u8]) -> bool {
         frame.get(CRC_FROM..HEADER_LEN + self.len).is_some_and(|bytes| crc32c(bytes) == self.crc)
     }
@@ -82,24 +82,24 @@ impl Header {
 pub(super) enum Entry {
     /// Bytes of a segment.
     Bytes(SegmentBytes),
-    /// Voids all earlier entries of this partition; only version 1 wrote it.
+    /// Invalidates all earlier entries of this partition; written only by version 1.
     Void { partition: String },
 }
 
-/// Whole batches, and where they were appended.
+/// Complete batches, and the position at which they were appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SegmentBytes {
     /// Name of the partition's directory.
     pub(super) partition: String,
     pub(super) topic: TopicId,
     pub(super) base: Offset,
-    /// Number of the segment's incarnation; version 1 had none.
+    /// The segment's incarnation number; absent in version 1.
     pub(super) incarnation: Option<u64>,
     pub(super) position: u64,
     pub(super) bytes: Bytes,
 }
 
-/// Most bytes of an entry without its content: a file name has at most 255.
+/// Upper bound on an entry's size without its payload, given that a file name has at most 255 bytes.
 const ENTRY_MOST: usize = 512;
 
 const BYTES_V1: u8 = 1;
@@ -133,11 +133,10 @@ pub(super) fn entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
     Ok(entries)
 }
 
-/// Builds frames, and reuses its memory.
+/// Builds frames in a reusable buffer.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
-    /// Bytes after `len` are left from earlier frames, because clearing them would take as long as
-    /// filling them.
+    /// Bytes after `len` are left over from earlier frames, because clearing them would take as long as filling them.
     bytes: Vec<u8>,
     /// Start of the frame: a memory address that is a multiple of [`ALIGNED`], as direct I/O
     /// requires.
@@ -181,12 +180,12 @@ impl Builder {
         self.len <= HEADER_LEN
     }
 
-    /// Length of the frame with another entry of `more` bytes.
+    /// Upper bound on the frame's length after adding an entry of `payload_len` bytes.
     pub(super) fn len_with(&self, more: usize) -> usize {
         self.len + ENTRY_MOST + more
     }
 
-    /// Adds an entry with the bytes that `read` returns; if that fails, the frame is unchanged.
+    /// Adds an entry whose bytes `read` fills in; if `read` fails, the frame is unchanged.
     pub(super) fn bytes<E>(
         &mut self,
         incarnation: &Incarnation,

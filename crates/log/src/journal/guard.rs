@@ -1,8 +1,8 @@
-//! Keeps other programs from using a log directory while some records may be only in the journal.
+//! Prevents other programs from using a log directory while some records may exist only in the journal.
 //!
-//! Kafka refuses a log directory that contains a directory which is not a partition's. Older
-//! releases of Ottla ignore the journal's directory, but refuse recovery points with an unknown
-//! version. Kafka's tools can still read `meta.properties`.
+//! Kafka rejects a log directory with a subdirectory that is not a partition directory. Older Ottla releases ignore the
+//! journal directory, but reject a recovery point checkpoint with an unknown version. Kafka's tools can still read
+//! `meta.properties`.
 
 use std::borrow::Cow;
 use std::io;
@@ -13,24 +13,24 @@ use ottla_sys::threads::Mutex;
 use crate::format::RECOVERY_POINTS_FILE;
 use crate::storage::{Storage, unless_shortage};
 
-/// First line of the recovery points, without a journal (as in Kafka) and with one.
+/// The version line of the recovery point checkpoint, without a journal (as in Kafka) and with one.
 const VERSIONS: [&str; 2] = ["0\n", "1\n"];
 
-/// Whether the version of the recovery points says that there is a journal. The lock serialises
-/// their writers.
+/// Tracks whether the recovery point checkpoint's version indicates a journal. The lock serializes writes to the
+/// checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Guard {
     used: Mutex<bool>,
 }
 
 impl Guard {
-    /// Writes the recovery points; `text` has Kafka's format.
+    /// Writes the recovery point checkpoint; `text` is in Kafka's format.
     pub(crate) fn write<S: Storage>(&self, storage: &S, dir: &Path, text: &str) -> io::Result<()> {
         let used = self.used.lock();
         write(storage, dir, text, *used)
     }
 
-    /// Changes the version of the recovery points, to say whether there is a journal.
+    /// Changes the checkpoint's version to indicate whether there is a journal.
     pub(super) fn set<S: Storage>(&self, storage: &S, dir: &Path, to: bool) -> io::Result<()> {
         let mut used = self.used.lock();
         let text = storage.read_small(&dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
@@ -41,8 +41,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Gives the recovery points Kafka's version, if an earlier run has left the other one. After a
-    /// shortage that is left to [`Journal::close`](super::Journal::close).
+    /// Restores Kafka's checkpoint version if an earlier run left the journal version. On a resource shortage, this is
+    /// deferred to [`Journal::close`](super::Journal::close).
     pub(super) fn reset<S: Storage>(&self, storage: &S, dir: &Path) -> io::Result<()> {
         let text = storage.read_small(&dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
         if text.starts_with(VERSIONS[1].as_bytes())
@@ -68,7 +68,7 @@ fn write<S: Storage>(storage: &S, dir: &Path, text: &str, used: bool) -> io::Res
     storage.replace_small(&dir.join(RECOVERY_POINTS_FILE), text.as_bytes())
 }
 
-/// The recovery points in Kafka's format, with or without a journal.
+/// Converts a recovery point checkpoint of either version to Kafka's format.
 pub(crate) fn as_kafkas(text: &str) -> Cow<'_, str> {
     let [kafkas, with_journal] = VERSIONS;
     match text.strip_prefix(with_journal) {

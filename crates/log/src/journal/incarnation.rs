@@ -1,10 +1,10 @@
-//! Incarnations: what ties an entry of the journal to one particular segment file.
+//! Segment incarnations, which tie a journal entry to one particular segment file.
 //!
-//! Before a segment uses the journal it gets a number that the journal has never given out, and an
-//! empty marker file beside it, `<segment>-<number>.journal`. Entries carry the number, and are
-//! replayed only while that marker exists. So a directory that was deleted, recreated or moved, and
-//! a segment that was closed and synced, match no entry, and nothing is ever written to the journal
-//! to invalidate one. A truncation removes the marker, which needs no free space.
+//! Before a segment uses the journal, it is assigned a number that the journal has never issued, and an empty marker
+//! file, `<segment>-<number>.journal`, is created next to it. Entries carry the number and are replayed only while that
+//! marker exists. A directory that was deleted, recreated or moved, or a segment that was closed and synced, therefore
+//! matches no entry, and invalidating an entry never requires a write to the journal. Truncation removes the marker,
+//! which needs no free space.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,14 +15,14 @@ use ottla_types::Offset;
 use crate::format::{INCARNATION_SUFFIX, LOG_SUFFIX, file_name, offset_in_name};
 use crate::storage::{Storage, if_exists, sync_file, sync_names};
 
-/// A segment's file during a time in which it only grows.
+/// A segment file during a period in which it is only appended to.
 #[derive(Debug)]
 pub(crate) struct Incarnation {
     /// Name of the partition's directory.
     pub(super) partition: String,
     pub(crate) segment: Offset,
     pub(super) number: u64,
-    /// The latest file of the journal that has an entry of it; 0 if there is none.
+    /// The latest journal file that contains an entry for this incarnation; 0 if there is none.
     last_file: AtomicU64,
 }
 
@@ -36,7 +36,8 @@ impl Incarnation {
         marker_path(dir, self.segment, self.number)
     }
 
-    /// Notes an entry in this file of the journal; returns whether it is the first one there.
+    /// Records that journal file `file` has an entry for this incarnation; returns whether it is the first in that
+    /// file.
     pub(super) fn enter(&self, file: u64) -> bool {
         self.last_file.swap(file, Ordering::AcqRel) < file
     }
@@ -52,8 +53,8 @@ pub(crate) fn marked_segment(name: &str) -> Option<Offset> {
     number.parse::<u64>().ok().and_then(|_| offset_in_name(segment, ""))
 }
 
-/// Removes a marker, after it has synced the segment, so that the journal is no longer needed for
-/// it. The removal is durable once the directory is synced.
+/// Syncs the segment, so that it no longer depends on the journal, and removes its marker. The removal is durable once
+/// the directory is synced.
 pub(crate) fn remove_marker<S: Storage>(
     storage: &S,
     marker: &Path,

@@ -1,17 +1,15 @@
-//! One sync for many partitions: the journal is a few files that all partitions of a log directory
-//! share.
+//! Group commit across partitions: the journal is a small set of files shared by all partitions of a log directory.
 //!
-//! Recent appends of many segments are written a second time, into one file, and synced at once.
-//! The segments themselves are synced later, when a file of the journal is full; then that file can
-//! be reused. So every record that was reported as durable is either in its synced segment, or in
-//! its segment and in the journal.
+//! Recent appends to many segments are copied into one journal file and made durable with a single sync. The segments
+//! themselves are synced later, when a journal file is full, after which that file can be reused. Every record that was
+//! reported as durable is therefore either in its synced segment, or in both its segment and the journal.
 //!
-//! After a crash, [`LogDirectory::open`](crate::LogDirectory::open) writes the missing records to
-//! the segments. Until then no other program may use the directory; [`guard`] prevents that. A
-//! clean shutdown ([`Journal::close`]) removes the journal and leaves only Kafka's files.
+//! After a crash, [`LogDirectory::open`](crate::LogDirectory::open) replays the missing records into the segments.
+//! Until then no other program may use the directory, which [`guard`] enforces. A clean shutdown ([`Journal::close`])
+//! removes the journal and leaves only Kafka's files.
 //!
-//! Entries are never invalidated. Each names an [`incarnation`] of its segment, and [`restore`]
-//! verifies it against the segment before it writes.
+//! Entries are never invalidated. Each entry refers to an [`incarnation`] of its segment, and [`restore`] verifies it
+//! against the segment before writing.
 
 mod frame;
 mod guard;
@@ -40,13 +38,13 @@ pub(crate) use incarnation::{Incarnation, marked_segment, remove_marker};
 pub use replay::Folded;
 pub(crate) use replay::{Replayed, replay};
 
-/// Directory of the journal in the log directory.
+/// Name of the journal's subdirectory in the log directory.
 const JOURNAL_DIR: &str = "ottla-journal";
-/// Number of files. While one is written, the segments of the other are synced. More files would be
-/// smaller, and the same segments would be synced more often.
+/// Number of journal files. While one is being written, the segments covered by the other are synced. More files would
+/// each be smaller, so the same segments would be synced more often.
 const FILES: u64 = 2;
 
-/// Appended bytes of one partition, to be made durable.
+/// One partition's appended bytes, to be made durable by a group commit.
 #[derive(Debug)]
 #[must_use = "unsynced records are not durable"]
 pub struct Share<F> {
@@ -56,7 +54,7 @@ pub struct Share<F> {
     pub(crate) len: usize,
     pub(crate) file: Arc<F>,
     pub(crate) end: Offset,
-    /// Set by the journal alone: once the bytes are synced in it, or when they cannot be read.
+    /// Set only by the journal: when the bytes have been synced to it, or could not be read.
     pub(crate) outcome: OnceLock<io::Result<()>>,
 }
 
@@ -66,7 +64,7 @@ impl<F> Share<F> {
         self.len
     }
 
-    /// Offset up to which the partition is durable when this share is.
+    /// The offset up to which the partition is durable once this share is committed.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -76,7 +74,7 @@ impl<F> Share<F> {
         self.len == 0
     }
 
-    /// Why [`Journal::commit`] could not read these bytes from their segment. Then they are not
+    /// The error, if [`Journal::commit`] failed to read these bytes from their segment. In that case they are not
     /// durable, and the segment must be synced instead.
     pub fn read_error(&self) -> Option<&io::Error> {
         self.outcome.get()?.as_ref().err()
@@ -94,12 +92,12 @@ pub struct JournalFile(u64);
 /// Result of [`Journal::commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Commit {
-    /// All shares without a [`Share::read_error`] are durable. `first` is true for segments that are
-    /// in this file of the journal for the first time: once the file is full, they must be synced.
+    /// All shares without a [`Share::read_error`] are durable. `first` is true for segments that appear in this journal
+    /// file for the first time: they must be synced once the file is full.
     Done {
-        /// The file with the shares.
+        /// The journal file that contains the shares.
         file: JournalFile,
-        /// One value for each share.
+        /// One flag per share.
         first: Vec<bool>,
     },
     /// The journal is full, or cannot grow because of a [`Shortage`]: the segments must be synced
@@ -111,19 +109,19 @@ pub enum Commit {
 #[derive(Debug)]
 pub struct Journal<S: Storage> {
     storage: Arc<S>,
-    /// The log directory, the journal's directory in it, and the id of the log directory.
+    /// The log directory, the journal's subdirectory, and the log directory id.
     root: PathBuf,
     dir: PathBuf,
     id: Uuid,
     guard: Arc<Guard>,
     file_bytes: u64,
-    /// Whether full files must not be reused.
+    /// Whether full files must be retained instead of reused.
     kept: AtomicBool,
     /// Whether the files are being removed, to free their space.
     suspended: AtomicBool,
     /// Number of the next incarnation.
     incarnations: AtomicU64,
-    /// Incarnations with lower numbers may have lost their markers, and get no more entries.
+    /// Incarnations with lower numbers may have lost their markers, and must not get new entries.
     oldest_incarnation: AtomicU64,
     state: Mutex<State<S::File>>,
 }
@@ -138,7 +136,7 @@ struct State<F> {
     /// Files that can be reused.
     spare: Vec<PathBuf>,
     builder: Builder,
-    /// Whether a sync has failed, so that the content of the disk is unknown.
+    /// Whether a sync has failed, leaving the on-disk state unknown.
     failed: bool,
 }
 
@@ -148,7 +146,7 @@ struct OpenFile<F> {
     file: F,
     frames: u64,
     position: u64,
-    /// End of the zeros and old frames in the file; writes beyond it make a sync slower.
+    /// End of the preallocated part of the file (zeros or old frames); writing beyond it makes syncs slower.
     reserved: u64,
 }
 
@@ -188,27 +186,27 @@ impl<S: Storage> Journal<S> {
         }
     }
 
-    /// Whether a partition's directory is in this journal's log directory, where it is replayed.
+    /// Whether a partition directory is in this journal's log directory, so that replay covers it.
     pub(crate) fn covers(&self, partition: &Path) -> bool {
         partition.parent() == Some(&self.root)
     }
 
-    /// A new incarnation for a segment; the caller creates its marker.
+    /// Starts a new incarnation of a segment; the caller creates its marker.
     pub(crate) fn incarnate(&self, partition: &Path, segment: Offset) -> Option<Incarnation> {
         let name = partition.file_name()?.to_str()?.to_owned();
         Some(Incarnation::new(name, segment, self.incarnations.fetch_add(1, Ordering::AcqRel)))
     }
 
-    /// Whether an incarnation may get more entries.
+    /// Whether the journal still accepts entries for an incarnation.
     pub(crate) fn accepts(&self, incarnation: &Incarnation) -> bool {
         self.oldest_incarnation.load(Ordering::Acquire) <= incarnation.number
     }
 
-    /// Makes the appends of several partitions durable with one write and one sync. Call it without
-    /// their locks.
+    /// Makes the appends of several partitions durable with one write and one sync. Call it without holding the
+    /// partition locks.
     ///
     /// # Errors
-    /// The disk failed, and its content is unknown.
+    /// The disk failed, and the on-disk state is unknown.
     pub fn commit<'a>(
         &self,
         shares: impl IntoIterator<Item = &'a Share<S::File>>,
@@ -244,8 +242,8 @@ impl<S: Storage> Journal<S> {
         })
     }
 
-    /// Writes and syncs the current frame; returns false if all files are full. After a
-    /// [`Shortage`] the journal is as before.
+    /// Writes and syncs the current frame; returns false if all files are full. After a [`Shortage`] the journal is
+    /// unchanged.
     fn write(&self, state: &mut State<S::File>) -> io::Result<bool> {
         if state.builder.is_empty() {
             return Ok(true);
@@ -260,8 +258,8 @@ impl<S: Storage> Journal<S> {
         let next = open.position + frame.len() as u64;
         let ahead = if open.reserved < next { self.zeros_after(next)? } else { &[] };
         if let Err(error) = open.file.write_at(&[frame, ahead], open.position) {
-            // The frame may be complete nevertheless. Its entries are true, and the next frame
-            // overwrites it.
+            // The frame may have been written completely anyway. That is harmless: its entries are valid, and the next
+            // frame overwrites it.
             if Shortage::of(&error).is_some() {
                 open.file.set_len(open.reserved)?;
             }
@@ -274,8 +272,8 @@ impl<S: Storage> Journal<S> {
         Ok(true)
     }
 
-    /// Zeros to write after a frame that extends its file; none if they would take the last free
-    /// space from the records.
+    /// The zeros to preallocate after a frame that extends its file; empty if they would use up the last free disk
+    /// space, which records need.
     fn zeros_after(&self, position: u64) -> io::Result<&'static [u8]> {
         let len = self.file_bytes.saturating_sub(position).min(ZEROS.0.len() as u64);
         let tight = self.storage.space(&self.root)?.is_some_and(|space| space.usable < 2 * len);
@@ -283,7 +281,7 @@ impl<S: Storage> Journal<S> {
         Ok(ZEROS.0.get(..len).unwrap_or_default())
     }
 
-    /// Continues in another file; returns false if all of them are full.
+    /// Switches to the next file; returns false if all files are full.
     fn begin_file(&self, state: &mut State<S::File>, len: u64) -> io::Result<bool> {
         let files = state.full.len() + state.spare.len() + usize::from(state.open.is_some());
         if self.file_bytes < len || (state.spare.is_empty() && FILES <= files as u64) {
@@ -294,14 +292,14 @@ impl<S: Storage> Journal<S> {
             self.storage.create_dir(&self.dir)?;
             sync_names(&*self.storage, &self.root)?;
         }
-        // The number is never reused, because after a crash the old name may exist or not.
+        // File numbers are never reused, because after a crash the old name may or may not exist.
         let (number, path) = (state.next, self.path_of(state.next));
         state.next += 1;
         match state.spare.last() {
             Some(spare) => self.storage.rename(spare, &path)?,
             None => drop(self.storage.create(&path)?),
         }
-        // The file stays a spare one until nothing can fail any more.
+        // Keep the file on the spare list until the last fallible step has succeeded.
         state.spare.pop();
         state.spare.push(path.clone());
         sync_names(&*self.storage, &self.dir)?;
@@ -323,17 +321,17 @@ impl<S: Storage> Journal<S> {
         oldest.map(JournalFile).filter(|_| !self.kept.load(Ordering::Acquire))
     }
 
-    /// Notes that the segments of a partition cannot be synced. From now on no full file is reused,
-    /// so that the next start finds the records in the journal.
+    /// Records that a partition's segments cannot be synced. From now on no full file is reused, so that the next
+    /// startup finds the records in the journal.
     pub fn keep(&self) {
         self.kept.store(true, Ordering::Release);
     }
 
-    /// Allows the oldest full file to be reused. All partitions in it must have been synced since,
-    /// or deleted.
+    /// Allows the oldest full file to be reused. All partitions with entries in it must have been synced or deleted
+    /// since.
     ///
     /// # Errors
-    /// None at present.
+    /// Currently never fails.
     pub fn release(&self, JournalFile(file): JournalFile) -> io::Result<()> {
         let state = &mut *self.state.lock();
         if !self.kept.load(Ordering::Acquire) && state.full.front() == Some(&file) {
@@ -343,9 +341,8 @@ impl<S: Storage> Journal<S> {
         Ok(())
     }
 
-    /// Frees the journal's space on a full disk: it takes no more commits, its open file counts as
-    /// full, and released files are removed. Call it again for as long as it returns true, which
-    /// means that full files are left.
+    /// Frees the journal's space on a full disk: the journal rejects commits, its open file is treated as full, and
+    /// released files are deleted. Returns true while full files remain; call it again until it returns false.
     ///
     /// # Errors
     /// The disk failed.
@@ -363,7 +360,7 @@ impl<S: Storage> Journal<S> {
         Ok(!state.full.is_empty())
     }
 
-    /// Ends [`Journal::suspend`].
+    /// Accepts commits again after [`Journal::suspend`].
     pub fn resume(&self) {
         self.suspended.store(false, Ordering::Release);
     }
@@ -372,7 +369,10 @@ impl<S: Storage> Journal<S> {
     ///
     /// # Errors
     /// The disk failed.
-    #[deprecated(since = "0.1.2", note = "not needed: a log ends its incarnations by itself")]
+    #[deprecated(
+        since = "0.1.2",
+        note = "no longer needed: a log ends its incarnations automatically"
+    )]
     pub fn leave(&self, dir: &Path) -> io::Result<()> {
         let _no_commit = self.state.lock();
         let next = self.incarnations.load(Ordering::Acquire);
@@ -384,7 +384,10 @@ impl<S: Storage> Journal<S> {
     ///
     /// # Errors
     /// The disk failed.
-    #[deprecated(since = "0.1.2", note = "not needed: a log ends its incarnations by itself")]
+    #[deprecated(
+        since = "0.1.2",
+        note = "no longer needed: a log ends its incarnations automatically"
+    )]
     #[expect(deprecated, reason = "both are deprecated")]
     pub fn forget(&self, dir: &Path) -> io::Result<()> {
         self.leave(dir)
@@ -408,8 +411,8 @@ impl<S: Storage> Journal<S> {
     }
 }
 
-/// Removes the journal's files, oldest first, because later ones of version 1 may void entries of
-/// earlier ones; then its directory.
+/// Deletes the journal's files and then its directory. The oldest file is deleted first, because in version 1 later
+/// files may invalidate entries of earlier ones.
 fn remove<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
     let Some(files) = files(storage, root)? else { return Ok(()) };
     let dir = root.join(JOURNAL_DIR);
@@ -421,7 +424,7 @@ fn remove<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
     sync_names(storage, root)
 }
 
-/// Files with valid entries, oldest first; `None` if there is no journal.
+/// Lists the journal's files with their numbers, oldest first; `None` if there is no journal.
 fn files<S: Storage>(storage: &S, root: &Path) -> io::Result<Option<Vec<(u64, PathBuf)>>> {
     let Some(entries) = if_exists(storage.list(&root.join(JOURNAL_DIR)))? else { return Ok(None) };
     let mut files: Vec<_> = entries

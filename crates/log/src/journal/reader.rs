@@ -1,4 +1,4 @@
-//! Reads the entries of the journal's files, and tells an incomplete last frame from corruption.
+//! Reads the entries of the journal files, and distinguishes a torn last frame from corruption.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use super::frame::{ALIGNMENT, Entry, HEADER_LEN, Header, VERSION, entries};
 use crate::directory::DirectoryError;
 use crate::storage::{Storage, StorageFile, read_full};
 
-/// Calls `each` for every entry, with the entry's number.
+/// Calls `visit` for every entry, with the entry's sequence number.
 pub(super) fn for_each_entry<S: Storage>(
     storage: &S,
     files: &[(u64, PathBuf)],
@@ -40,15 +40,14 @@ struct Frames<'a, F> {
     path: &'a Path,
     number: u64,
     id: Option<Uuid>,
-    /// Header of the file's first frame, once that was read.
+    /// The header of the file's first frame, once it has been read.
     first: Option<Header>,
     position: u64,
     next: u64,
 }
 
 impl<F: StorageFile> Frames<'_, F> {
-    /// The entries of the next frame; `None` at the end, where a power cut may have left an
-    /// incomplete one.
+    /// The payload of the next frame; `None` at the end, where a power failure may have left a torn frame.
     fn next(&mut self) -> Result<Option<Bytes>, DirectoryError> {
         let frame = self.read(self.position)?.filter(|(header, _)| header.frame == self.next);
         let Some((header, payload)) = frame else { return self.check_end().map(|()| None) };
@@ -71,8 +70,8 @@ impl<F: StorageFile> Frames<'_, F> {
         Ok(header.proves(&frame).then(|| (header, Bytes::from(frame).slice(HEADER_LEN..))))
     }
 
-    // After the last frame a reused file still has old records, whose values can look like a frame.
-    // Producers do not know the directory id.
+    // A reused file still contains old records after the last frame, and their values can look like a frame. Producers
+    // do not know the directory id, so they cannot forge one.
     fn may_be_frame(&self, header: &Header, position: u64) -> bool {
         let directory = self.first.map(|first| first.directory).or(self.id);
         header.file == self.number
@@ -82,12 +81,15 @@ impl<F: StorageFile> Frames<'_, F> {
     fn check_origin(&self, header: &Header) -> Result<(), DirectoryError> {
         let Header { version, directory, .. } = *header;
         if VERSION < version {
-            let reason = format!("its version is {version}: start the newer release that wrote it");
+            let reason = format!(
+                "unsupported journal version {version}: start the newer release that wrote it"
+            );
             return Err(self.malformed(&reason));
         }
         if self.id.is_some_and(|id| id != directory) {
-            let reason =
-                format!("it belongs to the log directory with id {directory}: move it back there");
+            let reason = format!(
+                "the journal belongs to the log directory with id {directory}: move it back there"
+            );
             return Err(self.malformed(&reason));
         }
         Ok(())
@@ -102,8 +104,8 @@ impl<F: StorageFile> Frames<'_, F> {
         while position < len {
             if self.read(position)?.is_some_and(|(header, _)| self.next < header.frame) {
                 let reason = format!(
-                    "it is corrupt at byte {}, and holds records that were acknowledged: restore it, or move it away to \
-                     start without them",
+                    "the journal file is corrupt at byte {} and contains acknowledged records: restore it, or \
+                     move it away to start without them",
                     self.position
                 );
                 return Err(self.malformed(&reason));

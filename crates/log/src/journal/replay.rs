@@ -1,8 +1,8 @@
-//! After a crash, writes records that are only in the journal to their segments, before any
+//! Replays the journal after a crash: writes records that exist only in the journal to their segments, before any
 //! partition is opened.
 //!
-//! An entry is offered to a segment only if the marker of its incarnation exists, and [`Target`]
-//! verifies it against the segment's batches before anything is written.
+//! An entry is applied to a segment only if its incarnation's marker exists, and [`Target`] verifies it against the
+//! segment's batches before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -22,27 +22,26 @@ use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, file_name, offset_in_na
 use crate::recovery::quarantine_path;
 use crate::storage::{Storage, StorageFile, if_exists, sync_file, sync_names};
 
-/// Result of replaying a journal at the start.
+/// The result of replaying a journal at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Folded {
-    /// Segments with bytes in the journal.
+    /// Number of segments with entries in the journal.
     pub segments: usize,
-    /// Bytes that were missing in the segments.
+    /// Number of bytes that were missing from the segments and were restored.
     pub bytes: u64,
 }
 
-/// All that a replay has done.
+/// The full result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) folded: Folded,
-    /// Files with the entries that did not fit their segments.
+    /// Quarantine files with the entries that did not match their segments.
     pub(crate) quarantined: Vec<PathBuf>,
 }
 
-/// Writes all missing bytes to the segments, syncs them, and removes the journal, if there is one.
-/// It can be repeated after an error or a power cut. `id` is `None` if `meta.properties` was removed
-/// in order to format the directory again.
+/// Writes all missing bytes to the segments, syncs them, and removes the journal, if there is one. Safe to repeat after
+/// an error or a power failure. `id` is `None` if `meta.properties` was removed in order to reformat the directory.
 pub(crate) fn replay<S: Storage>(
     storage: &S,
     dir: &Path,
@@ -54,7 +53,7 @@ pub(crate) fn replay<S: Storage>(
     let Some(files) = files(storage, dir).map_err(fail)? else {
         return guard.reset(storage, dir).map(|()| None).map_err(fail);
     };
-    // This pass also finds a corrupt journal before any segment is changed.
+    // This first pass also detects a corrupt journal before any segment is modified.
     let mut voided: HashMap<String, u64> = HashMap::new();
     for_each_entry(storage, &files, id, |at, entry| {
         if let Entry::Void { partition } = entry {
@@ -89,26 +88,26 @@ struct Replay<'a, S: Storage> {
     recovery_points: &'a Offsets,
     listings: HashMap<String, Listing>,
     targets: BTreeMap<Key, Target>,
-    /// Some of the targets' files.
+    /// A bounded cache of the targets' open files.
     open: HashMap<Key, Arc<S::File>>,
     /// Markers that an entry has matched.
     markers: BTreeSet<PathBuf>,
-    /// For each segment with rejected entries, the file that has them and its length.
+    /// The quarantine file and its length, for each segment with rejected entries.
     rejected: BTreeMap<Key, (PathBuf, u64)>,
     restored_bytes: u64,
 }
 
-/// Content of a partition's directory; empty if there is none.
+/// The contents of a partition directory; empty if it does not exist.
 #[derive(Default)]
 struct Listing {
     topic: Option<TopicId>,
     segments: BTreeSet<Offset>,
     files: BTreeSet<PathBuf>,
-    /// Whether an entry was skipped because of a name that it lacks.
+    /// Whether an entry was skipped because a file is absent from this listing.
     is_relied_on: bool,
 }
 
-/// Most segments that are kept open at once.
+/// Maximum number of segments that are kept open at once.
 const OPEN_MAX: usize = 32;
 
 impl<'a, S: Storage> Replay<'a, S> {
@@ -133,9 +132,9 @@ impl<'a, S: Storage> Replay<'a, S> {
         if !self.listings.contains_key(partition) {
             self.listings.insert(partition.clone(), list(self.storage, &dir)?);
         }
-        let listing = self.listings.get_mut(partition).expect("it was just listed");
-        // An entry without a topic id is older than the directory's `partition.metadata`. If that file is
-        // unreadable, the marker is proof enough.
+        let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
+        // An entry without a topic id predates the directory's `partition.metadata`. If that file is unreadable, the
+        // marker is sufficient proof.
         let same_topic = *topic == TopicId::default()
             || listing.topic.map_or_else(|| incarnation.is_some(), |found| found == *topic);
         let marker = incarnation.map(|number| marker_path(&dir, *base, number));
@@ -162,8 +161,8 @@ impl<'a, S: Storage> Replay<'a, S> {
         Ok(())
     }
 
-    /// Whether the segment before the one at `next` is durable by itself: the first record after a roll
-    /// becomes durable only with a sync of all files.
+    /// Whether the segment preceding the one at `next` is durable without the journal: the first record after a roll
+    /// becomes durable only through a sync of all files.
     fn was_synced(&self, partition: &str, next: Option<Offset>) -> bool {
         let point = TopicPartition::parse(partition).and_then(|it| self.recovery_points.get(&it));
         next.zip(point).is_some_and(|(next, point)| next < *point)
@@ -181,28 +180,30 @@ impl<'a, S: Storage> Replay<'a, S> {
         Ok(file)
     }
 
-    /// Keeps the batches of a rejected entry beside its segment: they may be the only copy.
+    /// Saves a rejected entry's batches next to its segment, because they may be the only copy.
     fn quarantine(&mut self, key: Key, batches: &[u8]) -> io::Result<()> {
         if !self.rejected.contains_key(&key) {
             let path = quarantine_path(self.storage, &self.dir.join(&key.0), key.1, "journal")?;
             self.storage.create(&path)?;
             self.rejected.insert(key.clone(), (path, 0));
         }
-        let (path, len) = self.rejected.get_mut(&key).expect("it was just created");
+        let (path, len) =
+            self.rejected.get_mut(&key).expect("the quarantine file was just inserted");
         self.storage.open(path)?.write_at(&[batches], *len)?;
         *len += batches.len() as u64;
         Ok(())
     }
 
-    /// Removes the copies of a failed attempt. The journal still has their batches.
+    /// Deletes the quarantine files of a failed attempt. The journal still contains their batches.
     fn remove_quarantined(&self) {
         for (path, _) in self.rejected.values() {
-            // A file that stays only takes space, and the caller reports the first error.
+            // A leftover file only wastes space, and the caller reports the first error.
             let _ = self.storage.remove_file(path);
         }
     }
 
-    /// Makes all that the journal had durable elsewhere; also returns the markers that matched.
+    /// Syncs everything that was replayed, so that the journal is no longer needed; also returns the markers that
+    /// matched.
     fn sync(&mut self) -> Result<(Replayed, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
         let (storage, dir) = (self.storage, self.dir);
@@ -212,8 +213,8 @@ impl<'a, S: Storage> Replay<'a, S> {
             let synced = storage.open(&path).and_then(|file| sync_file(&file));
             synced.map_err(|source| DirectoryError::Disk { path, source })?;
         }
-        // A killed process may have removed a name without a sync. A power cut would bring it back, with
-        // a segment that lacks what only the journal had.
+        // A killed process may have deleted a file without syncing the directory. A power failure would bring it back,
+        // with a segment that lacks the records that only the journal had.
         let relied_on =
             self.listings.iter().filter(|(_, it)| it.is_relied_on && !it.files.is_empty());
         let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();
@@ -233,8 +234,8 @@ fn list<S: Storage>(storage: &S, dir: &Path) -> io::Result<Listing> {
     let Some(entries) = if_exists(storage.list(dir))? else {
         let Some(target) = storage.link_target(dir)? else { return Ok(Listing::default()) };
         return Err(io::Error::other(format!(
-            "the journal has records of this partition, but its symbolic link points to the missing {}; \
-             mount or restore that, or remove the link",
+            "the journal contains records for this partition, but its symbolic link points to {}, which does \
+             not exist; mount or restore the target, or remove the link",
             target.display()
         )));
     };

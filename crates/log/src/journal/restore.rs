@@ -1,8 +1,8 @@
-//! Writes one entry of the journal to its segment, if that provably only adds what the segment lacks.
+//! Writes one journal entry to its segment, but only if that provably just adds missing bytes.
 //!
-//! This does not rely on incarnations. Whatever an entry claims, it is written only where the
-//! segment's intact batches end, only if it continues their offsets and stays below the next
-//! segment, and never so that an intact batch changes.
+//! This check does not rely on incarnations. Whatever position an entry claims, it is written only at the end of the
+//! segment's intact batches, only if it continues their offsets and stays below the next segment's base offset, and
+//! never in a way that modifies an intact batch.
 
 use std::io;
 
@@ -13,28 +13,28 @@ use ottla_types::Offset;
 use crate::storage::{StorageFile, read_full};
 use crate::walk::{CheckedWalk, find_batch_within};
 
-/// What became of an entry.
+/// The result of restoring an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The segment has these bytes.
+    /// The segment already contains these bytes.
     Present,
     /// This many bytes were written.
     Restored(u64),
-    /// The entry does not fit the segment, which is unchanged.
+    /// The entry does not match the segment, which is left unchanged.
     Rejected,
 }
 
-/// What is known of a segment during a replay.
+/// A segment's verification state during a replay.
 #[derive(Debug)]
 pub(super) struct Target {
     base: Offset,
     /// Base offset of the next segment, if there is one.
     limit: Option<Offset>,
-    /// Whether the segment is known to lack nothing.
+    /// Whether the segment is known to be complete.
     is_complete: bool,
     /// The batches before this position were verified.
     intact: u64,
-    /// Offset after the last of them.
+    /// The offset after the last verified batch.
     next: Offset,
 }
 
@@ -43,7 +43,7 @@ impl Target {
         Self { base, limit, is_complete, intact: 0, next: base }
     }
 
-    /// Makes sure that `file` has `bytes` at `position`, unless that would change intact batches.
+    /// Ensures that `file` contains `bytes` at `position`, unless that would modify intact batches.
     pub(super) fn restore<F: StorageFile>(
         &mut self,
         file: &F,
@@ -83,8 +83,8 @@ impl Target {
         Ok(())
     }
 
-    /// The offset after `batches`, if they are complete and belong between the intact batches and
-    /// the next segment.
+    /// The offset after `batches`, if they are complete and their offsets lie between the intact batches and the next
+    /// segment.
     fn continued_by(&self, batches: &Bytes) -> Option<Offset> {
         let (mut next, mut len) = (self.next, 0);
         for batch in Batches::new(batches.clone()) {
@@ -98,8 +98,8 @@ impl Target {
         (len == batches.len() && self.limit.is_none_or(|limit| next <= limit)).then_some(next)
     }
 
-    /// Whether replacing `found`, which follows the verified batches, with `missing` would change an
-    /// intact batch. Pages reach the disk in any order, so such batches may follow a gap.
+    /// Whether replacing `found`, which follows the verified batches, with `missing` would modify an intact batch.
+    /// Pages reach the disk in any order, so intact batches may follow a gap.
     fn would_change_a_batch<F: StorageFile>(
         &self,
         file: &F,
@@ -113,7 +113,7 @@ impl Target {
         let (mut from, end) = (self.intact, self.intact + found.len() as u64);
         while let Some(batch) = find_batch_within(file, from..end, len, self.next)? {
             let overlap = index(batch.start)..index(batch.end);
-            // A batch that reaches beyond the entry would no longer begin at the end of another.
+            // A batch that extends beyond the entry would no longer begin on a batch boundary.
             let straddles = self.intact + (missing.len() as u64) < batch.end;
             if straddles || found.get(overlap.clone()) != missing.get(overlap) {
                 return Ok(true);
@@ -124,5 +124,5 @@ impl Target {
     }
 }
 
-/// Most bytes of a segment that are read at once.
+/// Maximum number of bytes read from a segment at once.
 const READ_MAX: usize = 1 << 20;

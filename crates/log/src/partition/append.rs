@@ -1,4 +1,4 @@
-//! Appends of the leader: one write for all batches of a call, without copying their records.
+//! Leader appends: one write for all batches of a call, without copying their records.
 
 use std::io;
 
@@ -24,26 +24,26 @@ pub struct AppendInfo {
     pub last_offset: Offset,
     /// Largest timestamp.
     pub max_timestamp: Timestamp,
-    /// Timestamp that the leader gave all records; as in Kafka, also set for a duplicate.
+    /// The timestamp that the leader assigned to all records; as in Kafka, also set for a duplicate.
     pub log_append_time: Option<Timestamp>,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start_offset: Offset,
     /// Bytes written; 0 for a duplicate.
     pub bytes: usize,
-    /// Whether the producer had sent this batch before. Nothing was written, and the offsets are
-    /// those of the first time.
+    /// Whether the producer had already sent this batch. If so, nothing was written, and the offsets are those of the
+    /// original append.
     pub duplicate: bool,
 }
 
-// A client has at most five requests in flight, of a megabyte each by default.
+// A producer has at most five requests in flight, each up to a megabyte by default.
 const RECALLED_BYTES: u64 = 8 << 20;
 
 impl<S: Storage> PartitionLog<S> {
-    /// Appends a batch as the partition's leader in `epoch`; its records get the next offsets.
+    /// Appends a batch as the partition's leader in `epoch`, assigning the next offsets to its records.
     ///
     /// # Errors
-    /// The producer's sequence or epoch is invalid, or the disk failed. After [`AppendError::Disk`]
-    /// all later appends fail.
+    /// The producer's sequence or epoch is invalid, or the disk failed. After [`AppendError::Disk`] all later appends
+    /// fail.
     pub fn append(
         &mut self,
         prepared: &PreparedAppend,
@@ -54,8 +54,8 @@ impl<S: Storage> PartitionLog<S> {
         results.pop().unwrap_or(Err(AppendError::Failed))
     }
 
-    /// As [`PartitionLog::append`] for several batches in order, with one result each. Batches that
-    /// need no separate checks are written together.
+    /// Like [`PartitionLog::append`], for several batches in order, with one result per batch. Batches that need no
+    /// separate validation are written together.
     pub fn append_run(
         &mut self,
         mut run: &[PreparedAppend],
@@ -79,8 +79,7 @@ impl<S: Storage> PartitionLog<S> {
         results
     }
 
-    /// Appends the first batch, which was checked, and the following ones that can be written with
-    /// it.
+    /// Appends the first batch, which has been validated, and any following batches that can share its write.
     fn append_some(
         &mut self,
         run: &[PreparedAppend],
@@ -90,7 +89,7 @@ impl<S: Storage> PartitionLog<S> {
         let count = self.written_together(run, now);
         let together = run.get(..count).unwrap_or_default();
         match self.append_together(together, epoch, now) {
-            // The disk may still have room for the first batch.
+            // The disk may still have space for the first batch.
             Err(AppendError::NoSpace { .. }) if 1 < count => {
                 self.append_together(run.get(..1).unwrap_or_default(), epoch, now)
             }
@@ -98,14 +97,14 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Number of batches of a run, at least one, that fit into the current segment and need no
-    /// check of the producer's state in between.
+    /// The number of leading batches in `run`, at least one, that fit in the active segment and need no producer state
+    /// validation in between.
     fn written_together(&mut self, run: &[PreparedAppend], now: WallTime) -> usize {
         let rules = self.roll_rules();
         let end = self.end;
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
-        // The age limit of a segment depends on its first batch.
+        let active = segments.last_mut().expect("a log has at least one segment");
+        // A segment's age limit depends on its first batch.
         if active.size() == 0 {
             return 1;
         }
@@ -173,8 +172,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(infos.collect())
     }
 
-    /// Before the first write after a clean start, checks that the last batch ends where the clean
-    /// shutdown said. A log that has failed rejects the write.
+    /// Before the first write after a clean shutdown, verifies that the last batch ends at the recorded log end offset.
+    /// A failed log rejects the write.
     pub(super) fn prove_end(&mut self) -> Result<(), AppendError> {
         if !self.condition.is_open() {
             return Err(AppendError::Failed);
@@ -184,7 +183,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         let end = self.end;
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         let refused = match active.last_batch(home) {
             Ok(last) => {
                 let found = last.map_or_else(|| active.base(), |last| last.header.next_offset());
@@ -204,8 +203,8 @@ impl<S: Storage> PartitionLog<S> {
         Err(refused)
     }
 
-    /// Checks a batch against the producer's state. A duplicate may be missing in the state,
-    /// because a snapshot only has the last batch; then the log is searched.
+    /// Validates a batch against the producer state. A snapshot holds only each producer's last batch, so the state may
+    /// not recognize a duplicate; in that case the log is searched.
     fn check_producer(
         &mut self,
         prepared: &PreparedAppend,
@@ -220,9 +219,8 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Reads the last batches of a producer once after a start; returns true if there were more
-    /// than in the snapshot. If they cannot be read, a duplicate is refused and the producer starts
-    /// a new epoch.
+    /// Reloads a producer's recent batches from the log, once after startup; returns true if there were more than in
+    /// the snapshot. If they cannot be read, a duplicate is rejected and the producer bumps its epoch.
     fn recall(&mut self, producer_id: ProducerId) -> bool {
         if !self.producers.take_partial(producer_id) {
             return false;
@@ -264,12 +262,11 @@ impl<S: Storage> PartitionLog<S> {
         Ok(earlier)
     }
 
-    /// Checks whether a producer may write, or whether its transaction coordinator must be asked
-    /// first. In that case the batch must be appended with the returned guard. `bumps_epochs`: see
-    /// [`AppendOrigin::Marker`].
+    /// Checks whether a producer may write, or whether the transaction must first be verified with its coordinator. In
+    /// that case the batch must be appended with the returned guard. For `bumps_epochs`, see [`AppendOrigin::Marker`].
     ///
     /// # Errors
-    /// A producer with the same id and a newer epoch has written.
+    /// The producer is fenced by a newer epoch.
     pub fn ask_transaction(
         &mut self,
         write: TransactionalWrite,
@@ -291,7 +288,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    // Changes only the end of the log; on an error only unused bytes of the file.
+    // Modifies only the end of the log; on error, only unused bytes of the file.
     pub(super) fn write(
         &mut self,
         batches: &[Outgoing<'_>],
@@ -299,34 +296,34 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<(), AppendError> {
         let at = self.end;
         let last = batches.last().map_or(at, |batch| batch.header.last_offset());
-        assert!(at <= last, "appended offsets follow the end");
+        assert!(at <= last, "appended offsets are at or above the log end offset");
         let bytes = batches.iter().map(|batch| (batch.head.len() + batch.body.len()) as u64).sum();
         let newest = max_timestamp(batches.iter().map(|batch| &batch.header));
         let rules = self.roll_rules();
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         let first = batches.first().map_or(at, |batch| batch.header.base_offset);
         let roll = active.must_roll(home, &rules, bytes, last, newest, now);
         if roll.map_err(|error| self.write_failed(at, error.into_io()))? {
-            // A gap in the offsets stays inside the new segment if its indexes allow that, because
-            // recovery takes a gap between segments for a lost write.
+            // Keep an offset gap inside the new segment if its indexes allow it, because recovery treats a gap between
+            // segments as a lost write.
             let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
             self.roll_at(base, now).map_err(|source| self.write_failed(at, source))?;
             (self.end, self.closed_at) = (base, None);
         }
         let interval = self.config.index_interval_bytes;
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         let before = active.size();
         if self.config.preallocate {
             let reserved = active.reserve(home, bytes, self.config.segment_bytes);
             reserved.map_err(|source| self.write_failed(at, source))?;
         }
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         match active.append(home, batches, interval, now) {
             Ok(()) => {
-                assert!(active.size() == before + bytes, "every byte is accounted for");
+                assert!(active.size() == before + bytes, "the segment grew by the appended bytes");
                 self.end = last.next();
                 self.closed_at = None;
                 self.check();
@@ -336,8 +333,8 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    // After a shortage the log stays usable, provided that an incomplete batch can be truncated.
-    // After other errors the log rejects all changes.
+    // After a resource shortage the log stays usable, provided that the partial batch can be truncated. After other
+    // errors the log rejects all changes.
     fn write_failed(&mut self, at: Offset, source: io::Error) -> AppendError {
         let restored = match Shortage::of(&source).filter(|_| self.condition.is_open()) {
             None => Err(source),
@@ -354,12 +351,12 @@ impl<S: Storage> PartitionLog<S> {
 
     fn discard_failed_write(&mut self) -> io::Result<()> {
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
-        // A write keeps its file open, so nothing was written to a closed one.
+        let active = segments.last_mut().expect("a log has at least one segment");
+        // A write leaves its file open, so nothing was written if the file is closed.
         if active.is_open() {
             active.give_back(home)?;
-            // Until the truncation is synced, a power cut can bring whole batches of the failed write
-            // back, which the journal would not overwrite. This keeps the log out of the journal.
+            // Until the truncation is synced, a power failure can bring back complete batches of the failed write,
+            // which journal replay would not overwrite. This flag keeps the log from using the journal until then.
             self.names_unsynced = true;
         }
         Ok(())
@@ -386,7 +383,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Closes the active segment and starts a new one, unless it is empty.
+    /// Rolls a new active segment, unless the current one is empty.
     ///
     /// # Errors
     /// The disk failed. After a [`Shortage`] nothing has changed.
@@ -403,29 +400,32 @@ impl<S: Storage> PartitionLog<S> {
 
     fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         active.seal(home)?;
         // The indexes were just written and must be synced, because recovery trusts them.
         active.set_unsynced(true);
         let names_unsynced = self.names_unsynced || self.flushing.iter().any(|job| job.has_names());
-        // It is synced with the next flush; until then an older snapshot and the batches after it
-        // are enough.
+        // The snapshot is synced by the next flush; until then an older snapshot and the batches after it are
+        // sufficient.
         self.take_snapshot(false)?;
         if names_unsynced {
-            // After a power cut the new segment must not exist without the earlier ones: the log
-            // would begin there.
+            // After a power failure the new segment must not exist without the earlier ones, or the log would start at
+            // it.
             sync_names(&*self.home.storage, &self.home.dir)?;
         }
         self.add_segment(base, now)
     }
 
-    /// Creates the files of a new active segment; after an error there is none.
+    /// Creates the files of a new active segment; on error, no new segment is left behind.
     pub(super) fn add_segment(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
-        assert!(self.active_segment_base() < base, "a segment begins after the one before it");
+        assert!(
+            self.active_segment_base() < base,
+            "a new segment's base offset is above the active segment's"
+        );
         self.names_unsynced = true;
         let next = Segment::create(&self.home, base, now).or_else(|error| {
-            // The old segment may still get records, which a file with this name would hide at the
-            // next start.
+            // The old segment may still receive records, which a leftover file with this name would hide at the next
+            // startup.
             remove_segment(&self.home, base).map_err(io::Error::other).and(Err(error))
         })?;
         self.segments.push(next);
@@ -433,8 +433,8 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Whether `next` needs no checks after `before`: both have no producer, or it is the next batch in
-/// the same producer's sequence, and neither is transactional.
+/// Whether `next` needs no validation after `before`: neither is transactional, and either both have no producer id or
+/// `next` continues the same producer's sequence.
 fn goes_on(before: &PreparedAppend, next: &PreparedAppend) -> bool {
     let (before, next) = (before.batch.header(), next.batch.header());
     let plain = |header: &BatchHeader| {
@@ -454,8 +454,7 @@ pub(super) fn max_timestamp<'a>(headers: impl Iterator<Item = &'a BatchHeader>) 
     headers.map(|header| header.max_timestamp).max().unwrap_or_default()
 }
 
-/// Parses a transaction marker: its value has a version and the epoch of the transaction
-/// coordinator.
+/// Parses a transaction marker, whose value contains a version and the coordinator epoch.
 pub(crate) fn read_marker(
     batch: &Batch,
     limits: &DecompressLimits,
@@ -463,7 +462,7 @@ pub(crate) fn read_marker(
     if batch.header().producer_id.is_none() || !batch.header().attributes.is_control() {
         return Ok(None);
     }
-    // Compaction leaves an empty batch if the whole transaction was removed.
+    // Compaction leaves an empty batch if the entire transaction was removed.
     let Some(record) = batch.records(limits)?.next().transpose()? else { return Ok(None) };
     let aborts = match ControlType::of(&record)? {
         ControlType::Abort => true,

@@ -1,4 +1,4 @@
-//! Closes a log's files: for a clean shutdown, or because the log is idle. Writes producer snapshots.
+//! Closes a log's files, for a clean shutdown or because the log is idle, and writes producer snapshots.
 
 use std::io;
 
@@ -11,12 +11,12 @@ use crate::producer::encode;
 use crate::storage::{Shortage, Storage, StorageFile, if_exists, sync_file};
 
 impl<S: Storage> PartitionLog<S> {
-    /// Makes everything durable and prepares the directory for a clean shutdown, with complete
-    /// indexes and a producer snapshot at the end of the log.
+    /// Makes everything durable and prepares the directory for a clean shutdown, with complete indexes and a producer
+    /// snapshot at the log end offset.
     ///
     /// # Errors
-    /// The disk failed, now or earlier: the clean-shutdown file must not be written. After a
-    /// [`Shortage`] the call can be repeated.
+    /// The disk failed, now or earlier, so the clean-shutdown marker must not be written. After a [`Shortage`] the call
+    /// can be retried.
     pub fn close(&mut self) -> Result<(), LogError> {
         self.refuse_if_failed()?;
         self.close_files().inspect_err(|error| self.condition.fail_unless_shortage(error))
@@ -26,17 +26,17 @@ impl<S: Storage> PartitionLog<S> {
         self.revoke_flushes()?;
         if !self.is_as_closed() && !self.was_never_used() {
             let Self { segments, home, .. } = self;
-            let active = segments.last_mut().expect("a log has a segment");
+            let active = segments.last_mut().expect("a log has at least one segment");
             if active.size() > 0 || active.indexes_dirty() {
                 active.seal(home)?;
-                // A clean start trusts the indexes, no matter when they were written.
+                // Startup after a clean shutdown trusts the indexes, no matter when they were written.
                 active.set_unsynced(true);
                 self.names_unsynced = true;
             }
             self.take_snapshot(true)?;
             self.flush_with(true)?;
             if self.epochs.is_changed() {
-                // A clean start trusts the leader epochs too.
+                // Startup after a clean shutdown trusts the leader epoch checkpoint too.
                 return Err(LogError::Disk(io::ErrorKind::StorageFull.into()));
             }
             self.closed_at = Some(self.end);
@@ -49,22 +49,22 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    // Whether the files are unchanged since the last close, except by reads.
+    // Whether the files have not been modified since the last close.
     fn is_as_closed(&self) -> bool {
         let whole = self.flushed == self.end && self.segments.iter().all(|s| !s.is_unsynced());
         let changed = self.names_unsynced || self.new || self.epochs.is_changed_before(self.end);
         self.closed_at == Some(self.end) && whole && !changed
     }
 
-    // Whether the directory may be lost without harm: the next start would create an equal one.
+    // Whether losing the directory is harmless, because the next startup would create an identical one.
     fn was_never_used(&self) -> bool {
         self.end == Offset::ZERO && self.segments.len() == 1
     }
 
     /// Closes open files and drops indexes from memory; they are loaded again when needed.
     ///
-    /// Unsynced records stay unsynced: the next flush opens the files again, and Linux then reports
-    /// write errors that were not reported yet.
+    /// Unsynced records stay unsynced: the next flush reopens the files, and Linux then reports any write errors that
+    /// it has not reported yet.
     ///
     /// # Errors
     /// The indexes could not be written; they stay in memory, and the log is unchanged.
@@ -83,8 +83,8 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.iter().any(|segment| segment.is_open())
     }
 
-    /// Writes a producer snapshot at the end of the log, unless there is one, and removes unneeded
-    /// snapshots. As in Kafka, one is kept for each segment.
+    /// Writes a producer snapshot at the log end offset, unless one exists, and deletes obsolete snapshots. As in
+    /// Kafka, one is kept per segment.
     pub(super) fn take_snapshot(&mut self, sync: bool) -> io::Result<()> {
         let at = self.end;
         let storage = &self.home.storage;

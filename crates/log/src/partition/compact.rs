@@ -1,8 +1,8 @@
-//! The steps of compaction under the lock: selecting the segments, and replacing them.
+//! The compaction steps that run under the lock: selecting segments and replacing them.
 //!
-//! As in Kafka, the order of the renames makes a crash harmless at every point. While a new file is
-//! named `.cleaned`, the old ones are valid. Once all are durably named `.swap`, the new ones are
-//! valid, and recovery completes the rest.
+//! As in Kafka, the order of the renames makes compaction crash-safe at every point. While any new file is named
+//! `.cleaned`, the old segments are valid. Once all are durably named `.swap`, the new segments are valid, and recovery
+//! completes the swap.
 
 use std::ops::Range;
 use std::path::Path;
@@ -24,11 +24,10 @@ use crate::segment::Segment;
 use crate::storage::{Storage, if_exists, sync_names};
 
 impl<S: Storage> PartitionLog<S> {
-    /// The part of the log that compaction may work on, and how dirty it is. `cleaned_to` is the
-    /// end of the last pass.
+    /// The cleanable range of the log, and how dirty it is. `cleaned_to` is the offset at which the last pass ended.
     ///
-    /// It ends before the high watermark, the first open transaction, the first record that is not
-    /// on disk, and the active segment.
+    /// The range ends before the high watermark, the first open transaction, the first unflushed record, and the active
+    /// segment.
     ///
     /// # Errors
     /// A segment could not be read.
@@ -40,7 +39,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Cleanable, LogError> {
         let (first_dirty, restarts) = first_dirty(cleaned_to, self.log_start, self.end);
         let bases: Vec<_> = self.segments.iter().map(Segment::base).collect();
-        let (&active, sealed) = bases.split_last().expect("a log has a segment");
+        let (&active, sealed) = bases.split_last().expect("a log has at least one segment");
         let dirty = if first_dirty > active { 0..0 } else { holding(sealed, first_dirty, active) };
         let stable = self.first_unstable_offset(high_watermark).unwrap_or(high_watermark);
         let mut until = stable.min(high_watermark).min(self.recovery_point()).min(active);
@@ -53,7 +52,7 @@ impl<S: Storage> PartitionLog<S> {
             Some(lag_max) => self.waited(dirty, lag_max, now)?,
             None => Duration::ZERO,
         };
-        // Only whole segments are compacted.
+        // Only entire segments are compacted.
         let until = until.max(first_dirty).min(active);
         let until = bases[bases.partition_point(|&base| base <= until).saturating_sub(1)];
         let bytes = |range: Range<usize>| self.segments[range].iter().map(Segment::size).sum();
@@ -67,7 +66,7 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
-    // The first of these segments that has a record newer than `newest`.
+    // The base offset of the first segment in `range` with a record newer than `newest`.
     fn first_newer(
         &mut self,
         range: Range<usize>,
@@ -97,9 +96,9 @@ impl<S: Storage> PartitionLog<S> {
         Ok(delay(firsts.into_iter(), lag_max, now))
     }
 
-    /// Starts a pass of compaction on the result of [`PartitionLog::cleanable`], which must be
-    /// current. `None` if nothing is dirty, or if a pass is in progress. Until the job is dropped
-    /// no segment expires; a truncation, a move or a deletion of the log aborts it.
+    /// Starts a compaction pass on the result of [`PartitionLog::cleanable`], which must be current. Returns `None` if
+    /// nothing is dirty or a pass is in progress. No segment expires until the job is dropped; truncating, moving or
+    /// deleting the log aborts the job.
     ///
     /// # Errors
     /// The log failed earlier.
@@ -114,7 +113,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         let bases: Vec<_> = self.segments.iter().map(Segment::base).collect();
         let count = bases.partition_point(|&base| base < cleanable.until);
-        // The log may have lost segments since the call of `cleanable`.
+        // Segments may have been removed since `cleanable` was called.
         if bases.get(count) != Some(&cleanable.until) || cleanable.until > self.flushed {
             return Ok(None);
         }
@@ -150,25 +149,25 @@ impl<S: Storage> PartitionLog<S> {
         })))
     }
 
-    /// Whether a job exists that was not aborted.
+    /// Whether a compaction job exists and has not been aborted.
     pub fn is_compacting(&self) -> bool {
         let running = self.compaction.upgrade();
         running.is_some_and(|running| !running.aborted.load(Ordering::Acquire))
     }
 
-    /// Aborts the current pass of compaction: it soon notices, and can no longer replace segments.
+    /// Aborts the current compaction pass. The job stops shortly afterwards, and can no longer replace segments.
     pub fn abort_compaction(&mut self) {
         if let Some(running) = std::mem::take(&mut self.compaction).upgrade() {
             running.aborted.store(true, Ordering::Release);
         }
     }
 
-    /// Replaces segments by their compacted ones. The old files are renamed, and the caller removes
-    /// them later. Takes three syncs of the directory.
+    /// Replaces segments with their compacted versions. The old files are renamed, and the caller deletes them later.
+    /// Syncs the directory three times.
     ///
     /// # Errors
-    /// The pass was aborted, and the new files were removed; or the disk failed. If segments were
-    /// replaced in part, the log rejects all later changes, and must be recovered.
+    /// The pass was aborted, and the new files were deleted; or the disk failed. If the segments were only partly
+    /// replaced, the log rejects all later changes and must be recovered.
     pub fn complete_compaction(
         &mut self,
         cleaned: CleanedSegments<S>,
@@ -185,7 +184,7 @@ impl<S: Storage> PartitionLog<S> {
         });
         let Some(first) = same.filter(|_| current && !running.aborted.load(Ordering::Acquire))
         else {
-            // The next pass or the next start removes what cannot be removed now.
+            // Files that cannot be deleted now are deleted by the next pass or at the next startup.
             let _ = cleaned.discard();
             return Err(CompactionError::Aborted);
         };
@@ -208,7 +207,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> std::io::Result<DeletedFiles<S>> {
         let storage = Arc::clone(&self.home.storage);
         let dir = self.home.dir.clone();
-        let (head, rest) = new.split_first().expect("a group has a segment");
+        let (head, rest) = new.split_first().expect("a group has at least one segment");
         // A `.swap` file after a `.cleaned` one is ignored, so renaming the first file last makes
         // all of them valid.
         for segment in rest {
@@ -225,13 +224,12 @@ impl<S: Storage> PartitionLog<S> {
             let stays = new.iter().any(|segment| segment.base == base);
             paths.extend(self.rename_away(base, !stays)?);
         }
-        // The old names must be gone durably before a new file loses its suffix.
+        // The old files' renames must be durable before a new file loses its suffix.
         sync_names(&*storage, &dir)?;
         for segment in new {
             rename_segment(&*storage, &dir, segment.base, SWAP_SUFFIX, "")?;
         }
-        // The `.swap` names must be gone before the next group writes `.cleaned` files in front of
-        // them.
+        // The `.swap` renames must be durable before the next group writes `.cleaned` files that sort before them.
         sync_names(&*storage, &dir)?;
         let replaced = new.iter().map(|segment| {
             let CleanedSegment { base, size, index_bytes, modified } = *segment;

@@ -1,10 +1,10 @@
-//! Whether a log takes changes.
+//! Tracks whether a log accepts modifications.
 
 use std::error::Error;
 
 use crate::storage::Shortage;
 
-/// The condition of a log. Nothing leads out of a failure but a recovery, which makes a new log.
+/// A log's health. A failure is permanent: only recovery, which creates a new log, clears it.
 #[derive(Debug, Default)]
 pub(super) struct Condition(State);
 
@@ -12,25 +12,24 @@ pub(super) struct Condition(State);
 enum State {
     #[default]
     Open,
-    /// Records are being removed. If that ends early, even by a panic, the files are in an unknown
-    /// state.
+    /// A truncation is in progress. If it is interrupted, even by a panic, the files are in an unknown state.
     Truncating,
     /// The end of the log is unknown, or its disk is gone.
     Failed,
 }
 
 impl Condition {
-    /// Whether the log takes changes.
+    /// Whether the log accepts modifications.
     pub(super) fn is_open(&self) -> bool {
         self.0 == State::Open
     }
 
-    /// Makes the log refuse all later changes.
+    /// Makes the log reject all later changes.
     pub(super) fn fail(&mut self) {
         self.0 = State::Failed;
     }
 
-    /// Handles the error of a step that changes nothing if a resource has run out.
+    /// Fails the log unless `error` is a resource shortage. For operations that change nothing on a shortage.
     pub(super) fn fail_unless_shortage(&mut self, error: &(dyn Error + 'static)) {
         if Shortage::of(error).is_none() {
             self.fail();
@@ -38,7 +37,7 @@ impl Condition {
     }
 
     pub(super) fn begin_truncation(&mut self) {
-        assert!(self.is_open(), "only an open log is truncated");
+        assert!(self.is_open(), "only an open log can be truncated");
         self.0 = State::Truncating;
     }
 

@@ -1,4 +1,4 @@
-//! Creates an empty log, and never over the files of another one.
+//! Creates an empty log, without ever overwriting another log's files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ use crate::segment::{Home, Segment};
 use crate::storage::{DirEntry, Storage, StorageFile as _, if_exists};
 
 impl<S: Storage> PartitionLog<S> {
-    /// Creates an empty log with the next offset `start`, in a new directory in `parent`. Nothing
-    /// is synced: the first flush makes the directory and its content durable. After a
-    /// [`Shortage`](crate::Shortage) the call can be repeated.
+    /// Creates an empty log that starts at offset `start`, in a new directory under `parent`. Nothing is synced: the
+    /// first flush makes the directory and its contents durable. After a [`Shortage`](crate::Shortage) the call can be
+    /// retried.
     ///
     /// # Errors
     /// The directory exists and belongs to another topic or holds a log, or the disk failed.
@@ -83,7 +83,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Checks that the directory has at most what an earlier attempt to create the same log has left.
+/// Checks that the directory contains nothing but the leftovers of an earlier attempt to create the same log.
 fn check_vacant<S: Storage>(
     home: &Home<S>,
     topic_id: Option<TopicId>,
@@ -109,7 +109,7 @@ fn check_vacant<S: Storage>(
     }
 }
 
-/// Whether a file shows that the directory has held more than an empty log that begins at `start`.
+/// Whether a file shows that the directory has held more than an empty log starting at `start`.
 pub(crate) fn has_history(entry: &DirEntry, start: Offset) -> bool {
     let DirEntry { name, len, .. } = entry;
     if name.ends_with(LOG_SUFFIX) {

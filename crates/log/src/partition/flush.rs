@@ -1,9 +1,8 @@
-//! Makes appended records durable, outside of the partition's lock.
+//! Makes appended records durable, outside the partition lock.
 //!
-//! [`PartitionLog::prepare_flush`] lists what is not on disk yet, [`FlushJob::run`] syncs it while
-//! appends continue, and [`PartitionLog::complete_flush`] advances the durable offset. One thread
-//! per disk can run the jobs of many partitions, and one sync covers everything that was appended
-//! before its job was prepared (group commit).
+//! [`PartitionLog::prepare_flush`] collects the unsynced files, [`FlushJob::run`] syncs them while appends continue,
+//! and [`PartitionLog::complete_flush`] advances the flushed offset. One thread per disk can run the jobs of many
+//! partitions, and one sync covers everything that was appended before its job was prepared (group commit).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use crate::format::{PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
 use crate::lease::Lease;
 use crate::storage::{Shortage, Storage, if_exists, sync_file, sync_names};
 
-/// Syncs that make a log durable up to [`FlushJob::end_offset`].
+/// The syncs that make a log durable up to [`FlushJob::end_offset`].
 #[derive(Debug)]
 #[must_use = "an unsynced log is not durable"]
 pub struct FlushJob<S: Storage> {
@@ -29,7 +28,7 @@ pub struct FlushJob<S: Storage> {
     /// synced.
     trusted_paths: Vec<PathBuf>,
     epochs: Option<(PathBuf, String)>,
-    /// Whether the disk was too full for the leader epochs.
+    /// Whether the leader epoch checkpoint could not be written because the disk was full.
     epochs_unwritten: AtomicBool,
     end: Offset,
     /// The active segment and its size.
@@ -37,22 +36,22 @@ pub struct FlushJob<S: Storage> {
     duties: Arc<Duties>,
 }
 
-/// What a job has taken over from its log, which takes it back if the job does not complete.
+/// The unsynced state that a job has taken over from its log. The log reclaims it if the job does not complete.
 #[derive(Debug, Default)]
 pub(super) struct Duties {
     lease: Lease,
-    /// Whether the disk has failed during the job.
+    /// Whether the disk failed during the job.
     failed: AtomicBool,
     segments: Vec<Offset>,
     names: bool,
-    /// Whether the directory is new, so that its topic id and its name must be synced too.
+    /// Whether the directory is new, so that `partition.metadata` and the parent directory must be synced too.
     new: bool,
     epochs: bool,
     unsettled: bool,
 }
 
 impl Duties {
-    /// Whether the job syncs names.
+    /// Whether the job syncs directory entries.
     pub(super) fn has_names(&self) -> bool {
         self.names || self.new
     }
@@ -64,17 +63,17 @@ impl<S: Storage> FlushJob<S> {
         self.end
     }
 
-    /// Whether the log has taken the job's work back, for a truncation, a move or a flush of its own.
-    /// Then the job makes nothing durable, and another one may be needed.
+    /// Whether the log has revoked the job, for a truncation, a move or a synchronous flush. A revoked job makes
+    /// nothing durable, so another one may be needed.
     pub fn is_revoked(&self) -> bool {
         self.duties.lease.is_revoked()
     }
 
-    /// Syncs the files. Call it once, without the partition's lock. It does nothing if the log was
-    /// truncated, moved or deleted meanwhile.
+    /// Syncs the files. Call it once, without the partition lock. Does nothing if the log was truncated, moved or
+    /// deleted in the meantime.
     ///
     /// # Errors
-    /// The job must not be repeated: pass the error to [`PartitionLog::complete_flush`].
+    /// Do not retry the job: pass the error to [`PartitionLog::complete_flush`].
     pub fn run(&self) -> io::Result<()> {
         let run = || {
             self.sync().inspect_err(|error| {
@@ -103,8 +102,8 @@ impl<S: Storage> FlushJob<S> {
         }
     }
 
-    /// Returns whether the epochs were written, which also syncs the directory. Records are durable
-    /// without them, so a full disk is no error: recovery reads the epochs from the batches.
+    /// Returns whether the leader epoch checkpoint was written, which also syncs the directory. Records are durable
+    /// without it, so a full disk is not an error: recovery rebuilds the epochs from the batches.
     fn write_epochs(&self) -> io::Result<bool> {
         let Some((path, text)) = &self.epochs else { return Ok(false) };
         match self.storage.replace_small(path, text.as_bytes()) {
@@ -118,22 +117,21 @@ impl<S: Storage> FlushJob<S> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// A job that makes all records so far durable; `None` if they are, or if there is an error,
-    /// which [`PartitionLog::try_prepare_flush`] returns.
+    /// Creates a job that makes all records appended so far durable. Returns `None` if they already are, or on an
+    /// error, which [`PartitionLog::try_prepare_flush`] would return.
     pub fn prepare_flush(&mut self) -> Option<FlushJob<S>> {
         self.try_prepare_flush().ok().flatten()
     }
 
-    /// A job that makes all records so far durable; `None` if they are.
+    /// Creates a job that makes all records appended so far durable. Returns `None` if they already are.
     ///
     /// # Errors
-    /// A file cannot be opened, or the log failed earlier. After a [`Shortage`] it is unchanged.
+    /// A file cannot be opened, or the log failed earlier. After a [`Shortage`] the log is unchanged.
     pub fn try_prepare_flush(&mut self) -> Result<Option<FlushJob<S>>, LogError> {
         self.prepare_flush_with(false)
     }
 
-    // `active_indexes` includes the indexes of the active segment, if they are complete and will be
-    // trusted.
+    // `active_indexes` also syncs the active segment's indexes, for when they are complete and will be trusted.
     fn prepare_flush_with(
         &mut self,
         active_indexes: bool,
@@ -178,7 +176,7 @@ impl<S: Storage> PartitionLog<S> {
         }))
     }
 
-    /// Passes all that is unsynced to a new job; later changes are not covered by it.
+    /// Transfers all unsynced state to a new job, which does not cover later changes.
     fn hand_over(&mut self, segments: Vec<Offset>) -> Arc<Duties> {
         self.mark_unsynced(&segments, false);
         let duties = Arc::new(Duties {
@@ -214,7 +212,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Waits for jobs that are running, and takes back the duties of all that are not completed.
+    /// Revokes all incomplete flush jobs, waiting for running ones, and reclaims their work.
     pub(super) fn revoke_flushes(&mut self) -> io::Result<()> {
         let mut failed = false;
         for duties in std::mem::take(&mut self.flushing) {
@@ -224,12 +222,12 @@ impl<S: Storage> PartitionLog<S> {
         }
         if failed {
             self.condition.fail();
-            return Err(io::Error::other("a concurrent flush has failed"));
+            return Err(io::Error::other("a concurrent flush failed"));
         }
         Ok(())
     }
 
-    /// Whether anything but appended bytes is not durable yet.
+    /// Whether anything other than appended bytes is not durable yet.
     pub(super) fn has_unsynced_names(&self) -> bool {
         let running = self.flushing.iter().any(|duties| duties.has_names());
         self.names_unsynced || self.new || self.epochs.is_changed() || running
@@ -238,8 +236,8 @@ impl<S: Storage> PartitionLog<S> {
     /// Handles the result of a job; returns the offset up to which the log is durable.
     ///
     /// # Errors
-    /// The job failed. After a [`Shortage`] the next job does its work; after any other error the
-    /// log rejects all later appends.
+    /// The job failed. After a [`Shortage`] the next job redoes its work; after any other error the log rejects all
+    /// later appends.
     pub fn complete_flush(
         &mut self,
         job: FlushJob<S>,
@@ -247,7 +245,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Offset, LogError> {
         let own = self.flushing.iter().position(|duties| Arc::ptr_eq(duties, &job.duties));
         let Some(own) = own else {
-            // The job was revoked, and perhaps is that of the log before a move.
+            // The job was revoked, and may belong to the log as it was before a move.
             return self.refuse_if_failed().map(|()| self.flushed);
         };
         self.flushing.remove(own);
@@ -273,7 +271,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(self.flushed)
     }
 
-    /// A closed segment stays open, and in the journal, only until it is synced.
+    /// Closes rolled segments and ends their journal incarnations once they are synced.
     fn close_synced(&mut self, job: &FlushJob<S>) -> io::Result<()> {
         let Self { segments, home, .. } = self;
         for base in job.duties.segments.iter().filter(|base| **base < job.reached.0) {
@@ -285,11 +283,10 @@ impl<S: Storage> PartitionLog<S> {
         self.end_synced_incarnations(job.reached.0)
     }
 
-    /// Makes all records durable in this thread. It takes over the work of [`FlushJob`]s that are
-    /// not completed.
+    /// Makes all records durable on the calling thread, taking over the work of incomplete [`FlushJob`]s.
     ///
     /// # Errors
-    /// As [`PartitionLog::complete_flush`].
+    /// See [`PartitionLog::complete_flush`].
     pub fn flush(&mut self) -> Result<Offset, LogError> {
         self.flush_with(false)
     }
@@ -303,7 +300,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-// Retention may have deleted the file meanwhile, and a topic may have no id.
+// Retention may have deleted the file in the meantime, and a topic may have no id.
 pub(crate) fn sync_if_there<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
     if_exists(storage.open(path))?.map_or(Ok(()), |file| sync_file(&file))
 }

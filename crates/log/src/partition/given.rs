@@ -1,5 +1,5 @@
-//! Appends batches that have their offsets and epochs already, as a follower gets them from its
-//! leader. The producers' state is updated but not checked, because the leader has done that.
+//! Appends batches whose offsets and epochs are already assigned, as a follower receives them from its leader. The
+//! producer state is updated but not validated, because the leader has done that.
 
 use bytes::Bytes;
 use ottla_record::format::HEADER_LEN;
@@ -13,23 +13,22 @@ use crate::producer::Marker;
 use crate::segment::Outgoing;
 use crate::storage::Storage;
 
-/// A complete batch.
+/// A complete batch with a verified checksum.
 struct Given {
     batch: Batch,
-    /// Its header with the true maximum timestamp, because an old leader may have stored a wrong
-    /// one.
+    /// The header with the actual maximum timestamp, because an old leader may have stored a wrong one.
     header: BatchHeader,
-    /// Its content if it is a transaction marker.
+    /// The parsed marker, if the batch is a transaction marker.
     marker: Option<Marker>,
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Appends batches from the leader of `epoch`, as [`PartitionLog::append_given`] does, up to
-    /// the first batch of a later epoch. A late response may contain records from after the next
-    /// election, and only the next leader can say where they belong (KAFKA-18723).
+    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_given`], stopping at the first batch of
+    /// a later epoch. A delayed response may contain records from after the next election, and only the next leader can
+    /// confirm where they belong (KAFKA-18723).
     ///
     /// # Errors
-    /// As [`PartitionLog::append_given`].
+    /// See [`PartitionLog::append_given`].
     pub fn append_as_follower(
         &mut self,
         records: Bytes,
@@ -39,14 +38,14 @@ impl<S: Storage> PartitionLog<S> {
         self.append_checked(records, Some(epoch), now)
     }
 
-    /// Appends batches with any offsets and epochs, from a committed log or from this log's copy in
-    /// another directory. Checksums are verified, and an incomplete last batch is ignored. Offsets
-    /// may have gaps but must not decrease.
+    /// Appends batches with their existing offsets and epochs, from a committed log or from this log's copy in another
+    /// directory. Checksums are verified, and an incomplete last batch is ignored. Offsets may have gaps but must not
+    /// decrease.
     ///
     /// Returns `None` if there is no complete batch.
     ///
     /// # Errors
-    /// A batch is damaged, its offsets are before the end of the log, or the disk failed.
+    /// A batch is corrupt, its offsets are below the log end offset, or the disk failed.
     pub fn append_given(
         &mut self,
         records: Bytes,
@@ -62,7 +61,7 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
     ) -> Result<Option<AppendInfo>, AppendError> {
         self.prove_end()?;
-        // All errors in batches are found before anything is written.
+        // Validate all batches before writing anything.
         let given = self.check_given(records, newest)?;
         let (Some(first), Some(last)) = (given.first(), given.last()) else { return Ok(None) };
         let info = AppendInfo {
@@ -122,8 +121,8 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Number of batches, at least one, that fit into a segment that begins with the first: its indexes
-/// hold offsets up to 2^31 above the base.
+/// The number of leading batches, at least one, that fit in a segment starting with the first: its indexes hold offsets
+/// up to 2^31 above the base offset.
 fn in_one_segment(given: &[Given]) -> usize {
     let Some(first) = given.first() else { return 0 };
     let base = first.header.base_offset;

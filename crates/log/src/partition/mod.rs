@@ -1,8 +1,8 @@
 //! The log of one partition.
 //!
-//! The caller protects it with a lock. It appends, reads, rolls, truncates and deletes, and returns
-//! what must be synced. It has no thread or timer, and no open file while it is unused. The high
-//! watermark is an argument where it is needed.
+//! The caller guards it with a lock. The log appends, reads, rolls, truncates and deletes, and returns jobs for the
+//! files that must be synced. It has no thread or timer, and keeps no file open while it is idle. The high watermark is
+//! passed as an argument where it is needed.
 
 mod append;
 mod close;
@@ -70,33 +70,33 @@ pub struct PartitionLog<S: Storage> {
     end: Offset,
     flushed: Offset,
     epochs: LeaderEpochs,
-    /// While the disk is too full for the file of the epochs: the offset up to which it is right.
+    /// While the disk is too full to write the leader epoch checkpoint: the offset up to which that file is valid.
     epochs_written_to: Option<Offset>,
     producers: Producers,
     /// Offsets of the snapshot files, ascending.
     snapshots: Vec<Offset>,
-    /// Whether names were created or removed since the directory was synced.
+    /// Whether files were created or deleted since the directory was last synced.
     names_unsynced: bool,
-    /// Flushes that were prepared and not completed.
+    /// Flushes that were prepared but not completed yet.
     flushing: Vec<Arc<Duties>>,
-    /// Whether the directory's own name and its topic id were never synced.
+    /// Whether the directory's entry in its parent, and its `partition.metadata`, have never been synced.
     new: bool,
-    /// End of the log when it was last closed or cleanly opened, with complete files.
+    /// The log end offset when the log was last closed or cleanly opened, with complete files.
     closed_at: Option<Offset>,
-    /// Whether the end comes from a clean shutdown and was not compared with the last batch yet.
+    /// Whether the log end offset comes from a clean shutdown and has not been verified against the last batch yet.
     end_unproven: bool,
-    /// Number of truncations, so that a move can follow them.
+    /// Number of truncations, so that a move to another log directory can detect them.
     truncations: u64,
     shared: Shared,
     cursors: Cursors,
-    /// The current pass of compaction.
+    /// The current compaction pass.
     compaction: Weak<Running>,
-    /// Held by all passes of compaction, including aborted ones that have not noticed yet.
+    /// Held by all compaction passes, including aborted ones that have not stopped yet.
     compaction_lease: Weak<Lease>,
     condition: Condition,
 }
 
-/// Result of recovery, to create a [`PartitionLog`].
+/// The state from which a [`PartitionLog`] is constructed, after recovery or creation.
 #[derive(Debug)]
 pub(crate) struct Parts<S: Storage> {
     pub(crate) home: Home<S>,
@@ -156,7 +156,7 @@ impl<S: Storage> PartitionLog<S> {
         &self.partition
     }
 
-    /// Id of its topic, if the directory has one.
+    /// The topic id, if the directory has one.
     pub fn topic_id(&self) -> Option<TopicId> {
         self.topic_id
     }
@@ -190,31 +190,31 @@ impl<S: Storage> PartitionLog<S> {
         self.config = config;
     }
 
-    /// First readable offset.
+    /// The log start offset: the first readable offset.
     pub fn log_start_offset(&self) -> Offset {
         self.log_start
     }
 
-    /// The value for [`Checkpoint::LogStarts`](crate::Checkpoint): the offset before which records
-    /// were deleted by retention or on request. It is below [`PartitionLog::log_start_offset`] if
-    /// the first segment merely begins later. Earlier records may then be in tiered storage, and
-    /// Kafka deletes all that are before the checkpoint.
+    /// The value for [`Checkpoint::LogStarts`](crate::Checkpoint): the offset before which records were deleted by
+    /// retention or on request. It is below [`PartitionLog::log_start_offset`] if the first segment merely begins
+    /// later. Earlier records may then be in tiered storage, where Kafka deletes everything before the checkpointed
+    /// offset.
     pub fn requested_start(&self) -> Offset {
         self.requested_start
     }
 
-    /// Offset of the next record.
+    /// The log end offset: the offset of the next record.
     pub fn end_offset(&self) -> Offset {
         self.end
     }
 
-    /// Offset up to which all records are on disk and survive a power cut.
+    /// The offset up to which all records are on disk and survive a power failure.
     pub fn flushed_to(&self) -> Offset {
         self.flushed
     }
 
-    /// The value for [`Checkpoint::RecoveryPoints`](crate::Checkpoint). It is below
-    /// [`PartitionLog::flushed_to`] while the disk is too full for the leader epochs.
+    /// The value for [`Checkpoint::RecoveryPoints`](crate::Checkpoint). It is below [`PartitionLog::flushed_to`] while
+    /// the disk is too full to write the leader epoch checkpoint.
     pub fn recovery_point(&self) -> Offset {
         self.epochs_written_to.map_or(self.flushed, |written| written.min(self.flushed))
     }
@@ -224,14 +224,14 @@ impl<S: Storage> PartitionLog<S> {
         self.producers.first_open()
     }
 
-    /// First offset of the oldest transaction that is open, or whose marker is not below the high
-    /// watermark yet. Consumers that only read committed records must stop there. Transactions that
-    /// ended below `high_watermark` are forgotten, so it must be the real one.
+    /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark yet.
+    /// `read_committed` consumers must stop there. Transactions that completed below `high_watermark` are forgotten, so
+    /// it must be the actual high watermark.
     pub fn first_unstable_offset(&mut self, high_watermark: Offset) -> Option<Offset> {
         self.producers.first_unstable(high_watermark)
     }
 
-    /// Bytes in all segments.
+    /// Total size of all segments in bytes.
     pub fn size_bytes(&self) -> usize {
         usize::try_from(self.size()).unwrap_or(usize::MAX)
     }
@@ -256,7 +256,7 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.last().map_or(self.log_start, Segment::base)
     }
 
-    /// Whether an earlier failure makes the log refuse all changes.
+    /// Whether the log rejects all changes because of an earlier failure.
     pub fn is_failed(&self) -> bool {
         !self.condition.is_open()
     }
@@ -271,7 +271,7 @@ impl<S: Storage> PartitionLog<S> {
         self.epochs.epoch_at(offset)
     }
 
-    /// End of the largest epoch up to `epoch`; `None` if the log has no entry for it (Kafka's
+    /// The end offset of the largest epoch that is at most `epoch`; `None` if the log has no entry for it (Kafka's
     /// OffsetForLeaderEpoch).
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.epochs.end_of(epoch, self.end)
@@ -292,20 +292,20 @@ impl<S: Storage> PartitionLog<S> {
         self.producers.len()
     }
 
-    /// Removes producers that have been idle for `producer.id.expiration.ms`; returns their number.
+    /// Removes producers that have been idle for `producer.id.expiration.ms`; returns how many were removed.
     pub fn expire_producers(&mut self, now: WallTime) -> usize {
         self.producers.expire(now, self.config.producer_expiration)
     }
 
-    /// Makes the log refuse all changes and report that it has failed, because its disk is gone.
+    /// Marks the log as failed, so that it rejects all changes, because its disk is gone.
     pub fn fail(&mut self) {
         self.abort_compaction();
         self.condition.fail();
     }
 
-    /// Marks the partition as deleted by renaming its directory. The caller removes it after
-    /// `file.delete.delay.ms`, with [`Storage::remove_dir_all`]. Returns the new path; `unique`
-    /// distinguishes it from other deletions of the same name.
+    /// Marks the partition for deletion by renaming its directory, and returns the new path. The caller deletes that
+    /// after `file.delete.delay.ms`, with [`Storage::remove_dir_all`]. `unique` distinguishes it from other deleted
+    /// directories of the same partition.
     ///
     /// # Errors
     /// The disk failed.
@@ -319,9 +319,9 @@ impl<S: Storage> PartitionLog<S> {
         Ok(target)
     }
 
-    /// Prepares the recovery of a log that a [`Shortage`](crate::Shortage) has left half changed. It
-    /// runs without the log's lock; pass its result to [`PartitionLog::replace_with`]. After a failed
-    /// sync this must not be used, because the page cache may have records that the disk lacks.
+    /// Prepares the recovery of a log that a [`Shortage`](crate::Shortage) left partly modified. The recovery runs
+    /// without the log's lock; pass its result to [`PartitionLog::replace_with`]. Do not use this after a failed sync,
+    /// because the page cache may hold records that are not on disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -329,7 +329,7 @@ impl<S: Storage> PartitionLog<S> {
     /// # Panics
     /// If the log has not failed.
     pub fn prepare_recovery(&mut self, now: WallTime) -> Result<UnrecoveredLog<S>, OpenError> {
-        assert!(self.is_failed(), "a log is recovered while it still changes");
+        assert!(self.is_failed(), "only a failed log can be recovered");
         let vacated = self.vacate().and_then(|()| self.secure_name());
         vacated.map_err(|source| OpenError::Disk { path: self.home.dir.clone(), source })?;
         let info = OpenInfo {
@@ -345,23 +345,25 @@ impl<S: Storage> PartitionLog<S> {
         UnrecoveredLog::open(Arc::clone(&self.home.storage), self.home.dir.clone(), info)
     }
 
-    /// Continues with the recovered log of the same directory. For a move this counts as a
-    /// truncation.
+    /// Replaces this log with the recovered log of the same directory. A move in progress treats this as a truncation.
     ///
     /// # Panics
-    /// If it is the log of another directory.
+    /// If `recovered` belongs to another directory.
     pub fn replace_with(&mut self, mut recovered: Self) {
-        assert!(self.home.dir == recovered.home.dir, "a log is replaced by another one");
+        assert!(
+            self.home.dir == recovered.home.dir,
+            "the recovered log must be in the same directory"
+        );
         recovered.truncations = self.truncations + 1;
         recovered.config = Arc::clone(&self.config);
         *self = recovered;
     }
 
-    /// Ends all jobs that use the directory's path, and waits for their current steps. Call it
-    /// before the directory is renamed or opened again.
+    /// Revokes all jobs that use the directory's path, and waits for their current operations. Call it before the
+    /// directory is renamed or reopened.
     ///
     /// # Errors
-    /// One of them was a flush during which the disk failed.
+    /// The disk failed during one of the revoked flushes.
     pub fn vacate(&mut self) -> io::Result<()> {
         self.abort_compaction();
         if let Some(lease) = std::mem::take(&mut self.compaction_lease).upgrade() {
@@ -375,7 +377,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn active(&mut self) -> &mut Segment<S::File> {
-        self.segments.last_mut().expect("a log has a segment")
+        self.segments.last_mut().expect("a log has at least one segment")
     }
 
     fn refuse_if_failed(&self) -> Result<(), LogError> {
@@ -383,14 +385,23 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn check(&self) {
-        assert!(!self.segments.is_empty(), "a log has a segment");
-        // Segments are only added and removed at the ends, or exchanged for others of their range.
+        assert!(!self.segments.is_empty(), "a log has at least one segment");
+        // Segments are only added and removed at the ends, or replaced by segments that cover the same range.
         let ascend = |last: &[Segment<S::File>]| last.is_sorted_by(|a, b| a.base() < b.base());
-        assert!(self.segments.last_chunk::<2>().is_none_or(|last| ascend(last)), "segments ascend");
-        assert!(self.log_start <= self.end, "the log starts after its end");
-        assert!(self.requested_start <= self.log_start, "deleted records are readable");
-        assert!(self.flushed <= self.end, "more is synced than there is");
-        assert!(self.active_segment_base() <= self.end, "the last segment starts after the end");
+        assert!(
+            self.segments.last_chunk::<2>().is_none_or(|last| ascend(last)),
+            "segment base offsets must be increasing"
+        );
+        assert!(self.log_start <= self.end, "the log start offset is above the log end offset");
+        assert!(
+            self.requested_start <= self.log_start,
+            "the requested start offset is above the log start offset"
+        );
+        assert!(self.flushed <= self.end, "the flushed offset is above the log end offset");
+        assert!(
+            self.active_segment_base() <= self.end,
+            "the active segment's base offset is above the log end offset"
+        );
     }
 
     fn epochs_path(&self) -> PathBuf {
@@ -403,7 +414,7 @@ fn deleted_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
     capped_dir_name(partition, unique, DELETE_DIR_SUFFIX)
 }
 
-/// Name of a directory that was set aside, truncated to the limit of file systems as in Kafka.
+/// The name for a deleted or stray directory, truncated to the file system's name limit as in Kafka.
 pub(crate) fn capped_dir_name(partition: &TopicPartition, unique: Uuid, ending: &str) -> String {
     const NAME_MAX: usize = 255;
     let suffix = format!("-{}.{}{ending}", partition.partition, hex(unique));

@@ -1,4 +1,4 @@
-//! Reads: finds the range of a file for a fetch, which is always whole batches.
+//! Log reads: finds the file range for a fetch, which always consists of complete batches.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::txn_index::AbortedTransaction;
 use crate::walk::{Boundary, Placed, read_range};
 use crate::window::{ReadBuffer, Window};
 
-/// Result of a read: adjacent batches of one segment.
+/// The result of a read: contiguous batches of one segment.
 #[derive(Clone, Debug)]
 pub struct FetchSlice {
     /// The batches, as a range of an open file if the storage supports it; `None` if there is
     /// nothing to read yet.
     pub records: Option<Part>,
-    /// Bytes of the batches.
+    /// Total size of the batches in bytes.
     pub len: usize,
     /// Offset of the first batch, which may be below the requested offset.
     pub first_offset: Offset,
@@ -29,7 +29,7 @@ pub struct FetchSlice {
     pub next_offset: Offset,
 }
 
-/// The ends of earlier reads, so that a consumer that continues needs no index.
+/// The positions where earlier reads ended, so that a sequential consumer needs no index lookup.
 ///
 /// As in an index, entries are hints.
 #[derive(Debug, Default)]
@@ -48,17 +48,17 @@ struct Cursor {
     offset: Offset,
     segment: Offset,
     position: u64,
-    /// The batch at this position, if the earlier read has seen its header.
+    /// The batch at this position, if the earlier read has already read its header.
     seen: Option<Placed>,
 }
 
-// Few consumers of a partition read old records at the same time and at different positions.
+// Few consumers of a partition read old records at different positions at the same time.
 const CURSORS: usize = 4;
-// So many of a log's last bytes are taken to be in the page cache.
+// This many bytes at the end of a log are assumed to be in the page cache.
 const RECENT_BYTES: usize = 4 << 20;
-// A read also looks at headers before and after its batches, in bytes.
+// Extra bytes that a read touches for the headers before and after its batches.
 const HEADERS_AROUND: usize = 32 << 10;
-// Short reads that follow each other share one question to the page cache.
+// Minimum prefetch range, so that consecutive short reads share one page cache check.
 const FAR_BYTES_MIN: usize = 1 << 20;
 
 impl Cursors {
@@ -81,7 +81,7 @@ impl Cursors {
     }
 }
 
-/// A range of a segment with whole batches.
+/// A range of a segment that consists of complete batches.
 #[derive(Debug)]
 pub(super) struct Range<F> {
     /// Kept open from the first access to the last.
@@ -93,15 +93,15 @@ pub(super) struct Range<F> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Finds the batches from the one that contains `from`, up to `max_bytes`. All their records
-    /// are below `upper_bound` (the high watermark, or the end of the log for a follower). With
-    /// `min_one_batch` the first batch is returned even if it is larger.
+    /// Finds up to `max_bytes` of batches, starting with the one that contains `from`. All their records are below
+    /// `upper_bound` (the high watermark, or the log end offset for a follower). With `min_one_batch`, the first batch
+    /// is returned even if it exceeds `max_bytes`.
     ///
-    /// Reads only a few headers, and no records. The file stays open while the returned range
-    /// exists, even if retention deletes it.
+    /// Reads only a few headers, and no records. The file stays open while the returned range exists, even if retention
+    /// deletes it.
     ///
     /// # Errors
-    /// The offset is below the start or above the end of the log, or the disk failed.
+    /// The offset is out of range, or the disk failed.
     pub fn read(
         &mut self,
         from: Offset,
@@ -112,11 +112,11 @@ impl<S: Storage> PartitionLog<S> {
         self.read_into(None, from, max_bytes, upper_bound, min_one_batch)
     }
 
-    /// As [`PartitionLog::read`]. If `buffer` has room for the batches, they are returned in it,
-    /// and were read together with the headers.
+    /// Like [`PartitionLog::read`], but if the batches fit in `buffer`, they are read into it together with the headers
+    /// and returned in it.
     ///
     /// # Errors
-    /// As [`PartitionLog::read`].
+    /// See [`PartitionLog::read`].
     pub fn read_into(
         &mut self,
         buffer: Option<ReadBuffer>,
@@ -143,10 +143,10 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
-    /// As [`PartitionLog::read`], with the batches in memory.
+    /// Like [`PartitionLog::read`], but returns the batches in memory.
     ///
     /// # Errors
-    /// As [`PartitionLog::read`].
+    /// See [`PartitionLog::read`].
     pub fn read_bytes(
         &mut self,
         from: Offset,
@@ -160,10 +160,10 @@ impl<S: Storage> PartitionLog<S> {
         read_range(&*range.file, range.position, range.len)
     }
 
-    /// Roughly the bytes that a read from this offset would touch, if they are so far before the
-    /// end of the log that they may have left the page cache. Only the index is read, so a caller
-    /// can wait for the disk without the partition's lock. Short reads get a longer range, and the next
-    /// ones inside it get none.
+    /// The approximate file range that a read from this offset would touch, if it is so far from the end of the log
+    /// that it may have been evicted from the page cache. Only the index is read, so the caller can wait for the disk
+    /// without holding the partition lock. A short read gets a longer range, and later reads within that range get
+    /// `None`.
     ///
     /// # Errors
     /// The disk failed.
@@ -197,7 +197,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(StorageFile::lend(&self.opened(index)?).map(|file| FileRange { file, position, len }))
     }
 
-    /// Position at which the index says to start looking for a batch; for measurements.
+    /// The position that the offset index returns for `offset`; for benchmarks.
     ///
     /// # Errors
     /// The disk failed.
@@ -234,7 +234,7 @@ impl<S: Storage> PartitionLog<S> {
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let segment_end = next_base.unwrap_or(self.end);
         let (segment, home) = (&mut self.segments[index], &self.home);
-        // End of the last batch below the bound; a batch that reaches beyond it is excluded.
+        // Find the end of the last batch below the bound; a batch that extends beyond it is excluded.
         let beyond = match segment_end <= upper_bound {
             true => None,
             false => segment.locate(home, upper_bound, window)?,
@@ -260,8 +260,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(Some(Range { file, position, len, first_offset, next_offset }))
     }
 
-    /// Aborted transactions with records in `from..end`, ordered by marker: a reader of committed
-    /// records must skip them. `end` must not be above the last stable offset.
+    /// Aborted transactions with records in `from..end`, ordered by marker offset; a `read_committed` consumer must
+    /// skip them. `end` must not be above the last stable offset.
     ///
     /// # Errors
     /// The disk failed.
@@ -295,7 +295,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(file)
     }
 
-    // As `locate`, but faster if an earlier read has ended at the batch.
+    // Like `locate`, but faster if an earlier read ended at the batch.
     pub(super) fn locate_start(
         &mut self,
         from: Offset,
@@ -339,7 +339,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// The range of an open file, if the storage supports that.
+/// Returns the range as a file range if the storage supports that, or else reads it into memory.
 fn lent_range<F: StorageFile>(range: &Range<F>) -> Result<Part, ReadError> {
     match StorageFile::lend(&range.file) {
         Some(file) => Ok(Part::File(FileRange { file, position: range.position, len: range.len })),

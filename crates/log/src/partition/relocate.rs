@@ -1,10 +1,10 @@
-//! Moves a log to another directory (KIP-113): records are copied to a second log, which replaces
-//! the first one when it is complete.
+//! Moves a log to another log directory (KIP-113): records are copied to a future log, which replaces the current log
+//! once it has caught up.
 //!
-//! The order of the steps makes a crash harmless at every point: everything in the new directory is
-//! durable before the old directory is renamed, and that happens before the new one gets its name.
-//! So there are never two current logs, and if there is none, the `-future` one is complete. The
-//! caller decides when, how fast and in which thread to copy.
+//! The order of the steps makes the move crash-safe at every point: everything in the new directory is durable before
+//! the old directory is renamed, which in turn happens before the new one gets its final name. So there are never two
+//! current logs, and if there is none, the `-future` log is complete. The caller controls scheduling, throttling and
+//! threading.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,10 +28,10 @@ use crate::window::Window;
 #[non_exhaustive]
 pub enum RelocateError {
     /// The current log cannot be read or renamed.
-    #[error("the log cannot be moved away")]
+    #[error("failed to read or rename the current log")]
     Source(#[source] LogError),
     /// The future log cannot be written.
-    #[error("the future log cannot be written")]
+    #[error("failed to write the future log")]
     Target(#[source] LogError),
 }
 
@@ -39,10 +39,10 @@ pub enum RelocateError {
 #[derive(Debug)]
 pub struct Relocation<S: Storage> {
     future: Box<PartitionLog<S>>,
-    /// Number of truncations of the current log that the copy has followed.
+    /// Number of truncations of the current log that the future log has applied.
     truncations: u64,
-    /// An error in records that were read without the log's lock, and the number of truncations at the
-    /// time when they were selected.
+    /// An error in records that were read without the log's lock, and the truncation count when they were selected. It
+    /// is reported only if no truncation has happened since.
     doubt: Option<Box<(u64, BatchError)>>,
 }
 
@@ -66,7 +66,7 @@ impl<S: Storage> CopyJob<S> {
         self.range.as_ref().map_or(0, |range| range.len)
     }
 
-    /// Whether it reached the end of the log when it was created.
+    /// Whether the job reached the log end offset when it was created.
     pub fn reaches_end(&self) -> bool {
         self.reaches_end
     }
@@ -97,8 +97,7 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<Self, RelocateError> {
         source.refuse_if_failed().map_err(RelocateError::Source)?;
         if source.new {
-            // A future log without a current one counts as complete, so the current one must be
-            // durable first.
+            // A future log without a current log is treated as complete, so the current log must be durable first.
             source.flush().map_err(RelocateError::Source)?;
         }
         let start = source.first_batch().map_err(from_source)?;
@@ -110,9 +109,9 @@ impl<S: Storage> Relocation<S> {
         Ok(Self { future: Box::new(future), truncations: source.truncations, doubt: None })
     }
 
-    /// Resumes a move after a restart. The future log is truncated to where the leader epochs say
-    /// that both logs are equal (KIP-101), because the current log may have lost its end and got
-    /// other records.
+    /// Resumes a move after a restart. The future log is truncated to the point where it diverges from the current log
+    /// according to the leader epochs (KIP-101), because the current log may have been truncated and then received
+    /// different records.
     ///
     /// # Errors
     /// The future log cannot be written.
@@ -130,7 +129,7 @@ impl<S: Storage> Relocation<S> {
     fn cut_back(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         while let Some(latest) = future.latest_epoch() {
-            // If the current log lacks that epoch, both agree at most on an earlier one (KIP-279).
+            // If the current log lacks that epoch, the logs agree at most up to the end of an earlier one (KIP-279).
             let known = source.end_offset_for_epoch(latest).and_then(|known| {
                 Some(known.end_offset.min(future.end_offset_for_epoch(known.epoch)?.end_offset))
             });
@@ -146,8 +145,7 @@ impl<S: Storage> Relocation<S> {
         Ok(())
     }
 
-    /// Follows truncations of the current log, which happen if a follower has diverged from its
-    /// leader.
+    /// Applies truncations of the current log, which happen when a follower has diverged from its leader.
     fn follow_truncations(
         &mut self,
         source: &mut PartitionLog<S>,
@@ -157,8 +155,8 @@ impl<S: Storage> Relocation<S> {
             return Ok(());
         }
         self.cut_back(source)?;
-        // The log may have been restarted before the first copied record, or without records that
-        // have an epoch.
+        // The current log may have been fully truncated to before the first copied record, or may have no records with
+        // an epoch.
         if source.log_start < self.future.log_start || source.end < self.future.end {
             let start = source.first_batch().map_err(from_source)?;
             self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
@@ -172,14 +170,13 @@ impl<S: Storage> Relocation<S> {
         &self.future
     }
 
-    /// The future log, after the move was cancelled.
+    /// Returns the future log, after the move was cancelled.
     pub fn into_future(self) -> PartitionLog<S> {
         *self.future
     }
 
-    /// Selects the next records to copy, at most `max_bytes` but at least one batch. Called under
-    /// the lock of `source`. If retention has deleted all copied records, the future log is
-    /// restarted.
+    /// Selects the next records to copy: at most `max_bytes`, but at least one batch. Call it under the lock of
+    /// `source`. If retention has deleted all copied records, the future log is fully truncated.
     ///
     /// # Errors
     /// One of the logs cannot be used.
@@ -216,8 +213,8 @@ impl<S: Storage> Relocation<S> {
         Ok(CopyJob { range, truncations, start, reaches_end })
     }
 
-    /// Appends the records of a job. If the log was truncated meanwhile, they may be invalid; the
-    /// next [`Relocation::plan`] detects that and selects the right ones, or fails.
+    /// Appends the records of a job. If the current log was truncated in the meantime, they may be invalid; the next
+    /// [`Relocation::plan`] detects that and selects the right records, or fails.
     ///
     /// # Errors
     /// The future log cannot be written.
@@ -261,13 +258,13 @@ impl<S: Storage> Relocation<S> {
         self.future.flush().map(drop).map_err(RelocateError::Target)
     }
 
-    /// Copies the remaining records, makes them durable and switches the logs: afterwards `source`
-    /// is the new log. Called under the lock of `source`, once few records are left. Returns the
-    /// path of the old directory, which the caller must remove.
+    /// Copies the remaining records, flushes them and swaps the logs, after which `source` is the new log. Call it
+    /// under the lock of `source`, once few records are left. Returns the path of the old directory, which the caller
+    /// must delete.
     ///
     /// # Errors
-    /// The move failed, and `source` is unchanged. If the disk failed between two renames, `source`
-    /// rejects all changes. After a [`Shortage`] the call can be repeated.
+    /// The move failed, and `source` is unchanged. If the disk failed between the two renames, `source` rejects all
+    /// changes. After a [`Shortage`] the call can be retried.
     pub fn take_over(
         mut self,
         source: &mut PartitionLog<S>,
@@ -288,16 +285,19 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<PathBuf, RelocateError> {
         self.follow_truncations(source, now)?;
         while !self.is_caught_up(source) {
-            // Planning makes progress too, if all remaining records have been deleted.
+            // Planning alone makes progress if all remaining records have been deleted.
             let before = self.future.end;
             let job = self.plan(source, COPY_MAX, now)?;
             let records = job.read().map_err(from_source)?;
             self.append(&job, records, now)?;
-            // The next `plan` reports damaged records.
-            assert!(before < self.future.end || self.doubt.is_some(), "a copy makes progress");
+            // The next `plan` reports corrupt records.
+            assert!(
+                before < self.future.end || self.doubt.is_some(),
+                "each copy must make progress"
+            );
         }
         self.follow_start(source.log_start)?;
-        assert!(self.future.end == source.end, "the future log is complete");
+        assert!(self.future.end == source.end, "the future log must have caught up");
         // Copy what cannot be derived from the batches: expired producers, and epochs without
         // records.
         self.future.producers = source.producers.clone();
@@ -322,7 +322,7 @@ impl<S: Storage> Relocation<S> {
         }
         source.vacate().map_err(disk_of_source)?;
         let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
-        // The old name must be gone durably, so that there are never two current logs.
+        // The old directory's rename must be durable first, so that there are never two current logs.
         source.rename_dir(deleted.clone()).and_then(|()| source.sync_own_name()).map_err(
             |error| {
                 source.restore_name(&current);
@@ -332,13 +332,13 @@ impl<S: Storage> Relocation<S> {
         let renamed = self.future.rename_dir(target);
         match renamed.and_then(|()| self.future.sync_own_name()) {
             Ok(()) => {}
-            // The next start would complete the move too, and the next flush syncs the name.
+            // The next startup would complete the move too, and the next flush syncs the rename.
             Err(error) if self.future.home.dir != future && Shortage::of(&error).is_some() => {}
             Err(error) => {
                 self.future.restore_name(&future);
                 match self.future.home.dir == future {
                     true => source.restore_name(&current),
-                    // The partition has no usable directory until the next start.
+                    // The partition has no usable directory until the next startup.
                     false => source.condition.fail(),
                 }
                 return Err(of_target(error));
@@ -352,19 +352,19 @@ impl<S: Storage> Relocation<S> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Makes a future log the current one, if the partition has no other: a crash came between the
-    /// two renames of a move.
+    /// Promotes a future log to the current log. Used when the partition has no current log, because a crash happened
+    /// between the two renames of a move.
     ///
     /// # Errors
     /// The disk failed.
     pub fn promote(&mut self) -> io::Result<()> {
         let target = self.home.dir.with_file_name(self.partition.to_string());
         self.rename_dir(target)?;
-        // After a shortage the next flush syncs the name.
+        // After a resource shortage, the next flush syncs the rename.
         unless_shortage(self.sync_own_name()).map(drop)
     }
 
-    /// Renames the directory. No record becomes durable before the new name is.
+    /// Renames the directory. No further record becomes durable until the rename is.
     fn rename_dir(&mut self, to: PathBuf) -> io::Result<()> {
         self.home.storage.rename(&self.home.dir, &to)?;
         (self.home.dir, self.new) = (to, true);
@@ -387,8 +387,8 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Makes sure that the directory has the partition's name, durably. A failed [`Relocation::take_over`] may have left
-    /// it as `-delete`, which a start removes, so the future log must be kept until this has succeeded.
+    /// Ensures that the directory durably has the partition's name. A failed [`Relocation::take_over`] may have left it
+    /// named `-delete`, which startup would delete, so the future log must be kept until this call has succeeded.
     ///
     /// # Errors
     /// The disk failed, or there is a [`Shortage`].
@@ -407,7 +407,7 @@ impl<S: Storage> PartitionLog<S> {
         LogError::Read(ReadError::Corrupt { segment, position, source })
     }
 
-    // The log start may be in the middle of a batch, which is copied as a whole.
+    // The log start offset may be in the middle of a batch, which is copied in full.
     fn first_batch(&mut self) -> Result<Offset, ReadError> {
         let start = self.log_start;
         let first = self.locate(start, &mut Window::default())?;
@@ -438,5 +438,5 @@ fn append_failed(error: AppendError) -> LogError {
     }
 }
 
-/// Most bytes to copy at once while the log is locked.
+/// Maximum number of bytes to copy at once while the log is locked.
 const COPY_MAX: usize = 1 << 20;

@@ -1,6 +1,6 @@
-//! Retention: finds and removes expired segments.
+//! Retention: finds and deletes expired segments.
 //!
-//! Segments are removed as a whole, and only below the high watermark.
+//! Only entire segments are deleted, and only below the high watermark.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,29 +23,29 @@ use crate::storage::{Shortage, Storage, if_exists, sync_file, sync_names, unless
 pub enum ExpiryReason {
     /// All its records are older than `retention.ms`.
     Age,
-    /// The log exceeds `retention.bytes` even without it.
+    /// The log exceeds `retention.bytes` even without the segment.
     Size,
-    /// It is before the start of the log.
+    /// The segment is below the log start offset.
     BeforeStart,
 }
 
 /// An expired segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expired {
-    /// Its first offset.
+    /// The segment's base offset.
     pub base_offset: Offset,
-    /// Its size in bytes.
+    /// The segment's size in bytes.
     pub bytes: u64,
-    /// The reason.
+    /// Why the segment expired.
     pub reason: ExpiryReason,
 }
 
-/// Segments that are before the new start of the log, but whose files still exist.
+/// Segments that are below the new log start offset, but whose files still exist.
 ///
-/// If power fails while they are deleted, any of them may still exist. Therefore the new log start
-/// must be durable first ([`Checkpoint::LogStarts`](crate::Checkpoint)); it hides what is left.
+/// After a power failure during deletion, any of them may still exist. The new log start offset must therefore be
+/// checkpointed first ([`Checkpoint::LogStarts`](crate::Checkpoint)), so that it hides the leftovers.
 #[derive(Debug)]
-#[must_use = "the files take space until the segments are deleted"]
+#[must_use = "the files use disk space until the segments are deleted"]
 pub struct Expiry {
     segments: Vec<Expired>,
     start: Offset,
@@ -53,7 +53,7 @@ pub struct Expiry {
 
 /// Deleted files: renamed, but kept for reads that are in progress.
 #[derive(Debug)]
-#[must_use = "the files take space until they are removed"]
+#[must_use = "the files use disk space until they are removed"]
 pub struct DeletedFiles<S: Storage> {
     storage: Arc<S>,
     paths: Vec<PathBuf>,
@@ -69,7 +69,7 @@ impl<S: Storage> DeletedFiles<S> {
     /// Removes the files; call it after `file.delete.delay.ms`. Missing files are ignored.
     ///
     /// # Errors
-    /// The disk failed. The next start removes the files.
+    /// The disk failed. The files are then removed at the next startup.
     pub fn remove(self) -> io::Result<()> {
         for path in &self.paths {
             if_exists(self.storage.remove_file(path))?;
@@ -131,12 +131,12 @@ impl<S: Storage> PartitionLog<S> {
         Ok(expired)
     }
 
-    /// Moves the start of the log after the expired segments. `None` if there are none, or if the
-    /// log is being compacted. The caller must make the new log start durable, and then call
+    /// Advances the log start offset past the expired segments. Returns `None` if there are none, or if the log is
+    /// being compacted. The caller must checkpoint the new log start offset, and then call
     /// [`PartitionLog::delete_expired`].
     ///
     /// # Errors
-    /// The disk failed: the log rejects all later changes. After a [`Shortage`] it is unchanged;
+    /// The disk failed: the log rejects all later changes. After a [`Shortage`] the log is unchanged;
     /// [`PartitionLog::purge_expired`] needs no free space.
     pub fn expire(
         &mut self,
@@ -164,15 +164,14 @@ impl<S: Storage> PartitionLog<S> {
         Ok(Some(Expiry { segments, start }))
     }
 
-    /// Removes expired segments from the log. Their files are renamed, and the caller removes them
-    /// later. `None` if there are none left, or if the log is being compacted: then they expire
-    /// again later.
+    /// Removes expired segments from the log. Their files are renamed, and the caller deletes them later. Returns
+    /// `None` if there are none left, or if the log is being compacted, in which case they expire again later.
     ///
     /// # Errors
-    /// The disk failed: the log refuses all later changes.
+    /// The disk failed: the log rejects all later changes.
     pub fn delete_expired(&mut self, expiry: Expiry) -> Result<Option<DeletedFiles<S>>, LogError> {
         self.refuse_if_failed()?;
-        // The log may have been truncated since, and begin earlier.
+        // The log may have been truncated since, and may now start earlier.
         let start = self.log_start.min(expiry.start);
         let count = self.segments.iter().skip(1).take_while(|next| next.base() <= start).count();
         if count == 0 || self.is_compacting() {
@@ -196,13 +195,11 @@ impl<S: Storage> PartitionLog<S> {
         Ok(Some(DeletedFiles::new(Arc::clone(&self.home.storage), paths, segments)))
     }
 
-    /// Removes up to `most` expired segments at once, for a full disk: it needs neither free space
-    /// nor a checkpoint. Takes a sync of the directory for each segment, so that a power cut leaves
-    /// no gap. Returns the removed segments.
+    /// Immediately deletes up to `limit` expired segments, and returns them. Meant for a full disk: it needs neither
+    /// free space nor a checkpoint. Syncs the directory once per segment, so that a power failure leaves no gap.
     ///
     /// # Errors
-    /// The disk failed: the log rejects all later changes. After a [`Shortage`] the call can be
-    /// repeated.
+    /// The disk failed: the log rejects all later changes. After a [`Shortage`] the call can be retried.
     pub fn purge_expired(
         &mut self,
         now: WallTime,
@@ -211,7 +208,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Vec<Expired>, LogError> {
         self.refuse_if_failed()?;
         let mut expired = self.first_expired(now, high_watermark, most)?;
-        // As in Kafka, DeleteRecords leaves the active segment until it rolls. On a full disk it never does.
+        // As in Kafka, DeleteRecords keeps the active segment until it rolls, which never happens on a full disk.
         let (base_offset, bytes) = (self.active_segment_base(), self.active().size());
         let is_next = expired.len() < most && expired.len() + 1 == self.segments.len();
         if is_next && self.log_start == self.end && 0 < bytes {
@@ -233,7 +230,7 @@ impl<S: Storage> PartitionLog<S> {
         if was_active {
             self.replace_unsealed(now)?;
         } else {
-            // An earlier removal, or the name of the next segment, may not be durable yet.
+            // An earlier deletion, or the next segment's directory entry, may not be durable yet.
             sync_names(&*self.home.storage, &self.home.dir)?;
         }
         let base = self.segments.remove(0).base();
@@ -249,11 +246,11 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Starts a new segment without writing the indexes of the active one, which is about to be
-    /// removed. If a crash comes first, recovery rebuilds them, because it has the last records.
+    /// Rolls a new segment without writing the indexes of the active one, which is about to be deleted. After a crash
+    /// before the deletion, recovery rebuilds them, because that segment holds the last records.
     pub(super) fn replace_unsealed(&mut self, now: WallTime) -> io::Result<()> {
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         active.give_back(home)?;
         sync_file(&*active.file(home)?)?;
         self.add_segment(self.end, now)?;
@@ -263,8 +260,8 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
-    /// Renames the files of a segment, and optionally the snapshot at its base; returns their new
-    /// paths.
+    /// Adds the `.deleted` suffix to a segment's files, and optionally to the snapshot at its base offset; returns the
+    /// new paths.
     pub(super) fn rename_away(
         &mut self,
         base: Offset,
@@ -275,15 +272,16 @@ impl<S: Storage> PartitionLog<S> {
         if let Some(at) = snapshot {
             self.snapshots.remove(at);
         }
-        // The log file is renamed first, because recovery removes other files without it. A log
-        // without its index of aborted transactions would make aborted records visible.
+        // Rename the log file first, because recovery deletes the other files if it is missing. A segment without its
+        // transaction index would expose aborted records.
         let files = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
         for suffix in files.into_iter().chain(snapshot.map(|_| SNAPSHOT_SUFFIX)) {
             let name = file_name(base, suffix);
             let target = self.home.dir.join(format!("{name}{DELETED_SUFFIX}"));
             let (storage, path) = (&self.home.storage, self.home.dir.join(name));
             match if_exists(storage.rename(&path, &target)) {
-                // The longer name may need a new block. Reads in progress have the file open.
+                // The longer name may need a new directory block. Deleting is safe, as reads in progress have the file
+                // open.
                 Err(error) if Shortage::of(&error).is_some() => storage.remove_file(&path)?,
                 moved => renamed.extend(moved?.map(|()| target)),
             }
@@ -291,9 +289,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(renamed)
     }
 
-    /// Moves the start of the log forward, for DeleteRecords; the next [`PartitionLog::expire`]
-    /// removes segments before it. Returns the log start. An offset before the current start
-    /// changes nothing.
+    /// Advances the log start offset, for DeleteRecords, and returns it. The next [`PartitionLog::expire`] deletes the
+    /// segments below it. An offset below the current log start offset changes nothing.
     ///
     /// # Errors
     /// The offset is above the high watermark.
@@ -315,7 +312,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     pub(super) fn set_log_start(&mut self, start: Offset) {
-        assert!(self.log_start <= start, "the log start moved back");
+        assert!(self.log_start <= start, "the log start offset must not decrease");
         if start > self.log_start {
             (self.log_start, self.requested_start) = (start, start);
             self.epochs.truncate_from_start(start);

@@ -1,8 +1,7 @@
-//! Verifies the closed segments of a log that is in use, without its lock.
+//! Verifies the closed segments of a live log, without holding its lock.
 //!
 //! [`PartitionLog::prepare_scrub`] selects the segments, [`ScrubJob::run`] reads them, and
-//! [`PartitionLog::complete_scrub`] drops the results for segments that were deleted or changed
-//! meanwhile.
+//! [`PartitionLog::complete_scrub`] drops the results for segments that were deleted or changed in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +20,7 @@ use crate::segment::Segment;
 use crate::storage::Storage;
 use crate::verify::{Remedy, Segments, Verified, verify_segments};
 
-/// The closed and synced segments of a log.
+/// A job that verifies a log's closed and synced segments.
 #[derive(Debug)]
 pub struct ScrubJob<S: Storage> {
     storage: Arc<S>,
@@ -37,8 +36,8 @@ pub struct ScrubJob<S: Storage> {
 }
 
 impl<S: Storage> ScrubJob<S> {
-    /// Reads the segments. `pace` is called with the number of bytes read, and may wait or end the
-    /// job. Segments that retention has deleted meanwhile are skipped.
+    /// Reads the segments. `pace` is called with the number of bytes read, and may block or abort the job. Segments
+    /// that retention has deleted in the meantime are skipped.
     ///
     /// # Errors
     /// The disk failed.
@@ -73,7 +72,7 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
-    /// Returns the results of a job that are still valid.
+    /// Returns those of a job's findings that are still valid.
     pub fn complete_scrub(&self, job: ScrubJob<S>, mut seen: Verified) -> Verified {
         let (now, bases) = (self.scrubbable(), self.bases());
         let next =
@@ -91,18 +90,18 @@ impl<S: Storage> PartitionLog<S> {
         };
         seen.findings.retain(|finding| {
             let name = finding.path.file_name().unwrap_or_default().to_string_lossy();
-            // All other files have no offset in their name; the leader epochs were compared with
-            // those in memory.
+            // Keep findings for files without an offset in their name; the leader epochs were compared with those in
+            // memory.
             named(&name).is_none_or(as_it_was)
         });
         seen
     }
 
-    /// Rebuilds the leader epochs from the headers of all batches, because the known ones are
-    /// wrong. An epoch without batches must be started again with [`PartitionLog::start_epoch`].
+    /// Rebuilds the leader epoch cache from the headers of all batches, for when it is wrong. An epoch without batches
+    /// must be started again with [`PartitionLog::start_epoch`].
     ///
     /// # Errors
-    /// The disk failed, or a header is damaged.
+    /// The disk failed, or a header is corrupt.
     pub fn recount_epochs(&mut self) -> Result<(), LogError> {
         self.refuse_if_failed()?;
         self.epochs = read_epochs(&self.home, &mut self.segments)?;
@@ -111,8 +110,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Rebuilds the indexes of closed segments in which a job has found wrong entries; returns the
-    /// number of these segments. Reads them completely, while the log is locked.
+    /// Rebuilds the indexes of the closed segments in which a scrub found wrong entries, and returns the number of such
+    /// segments. Reads them in full while the log is locked.
     ///
     /// # Errors
     /// The disk failed.
@@ -126,7 +125,7 @@ impl<S: Storage> PartitionLog<S> {
                 let of = |suffix| offset_in_name(&name, suffix);
                 of(INDEX_SUFFIX).or_else(|| of(TIME_INDEX_SUFFIX))
             })
-            // The index of a damaged segment cannot be rebuilt from it.
+            // The index of a corrupt segment cannot be rebuilt from it.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
             .collect();
         let mut mended = 0;

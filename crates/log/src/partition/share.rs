@@ -1,5 +1,5 @@
-//! How a log uses the [`Journal`] of its directory: the end of its active segment becomes durable
-//! there, together with those of other partitions, and the segment is synced later.
+//! How a log uses its directory's [`Journal`]: the tail of the active segment is made durable in the journal, together
+//! with other partitions' appends, and the segment itself is synced later.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -14,16 +14,16 @@ use crate::storage::{Storage, if_exists, sync_names};
 /// How to make the latest records durable.
 #[derive(Debug)]
 pub enum Pending<S: Storage> {
-    /// They are durable already.
+    /// The records are already durable.
     Nothing,
-    /// With the journal: pass this to [`Journal::commit`].
+    /// Through the journal: pass the share to [`Journal::commit`].
     Share(Share<S::File>),
     /// By syncing the files, with [`PartitionLog::prepare_flush`]: there are changes other than
     /// appends, or too many records.
     Files,
 }
 
-/// State of a log in its directory's journal.
+/// A log's state in its directory's journal.
 #[derive(Debug)]
 pub(super) struct Shared {
     /// The incarnations whose markers exist, oldest first. Only the last one gets new entries.
@@ -39,23 +39,23 @@ impl Shared {
         Self { incarnations: Vec::new(), durable, unsettled: false }
     }
 
-    /// Notes that a segment is durable up to a position.
+    /// Records that a segment is durable up to a position.
     pub(super) fn note_durable(&mut self, (base, position): (Offset, u64)) {
         let known = if self.durable.0 == base { self.durable.1 } else { 0 };
         self.durable = (base, known.max(position));
     }
 
-    /// Notes that the active segment was truncated or replaced.
+    /// Resets the durable position after the active segment was truncated or replaced.
     pub(super) fn reset(&mut self, base: Offset) {
         self.durable = (base, 0);
     }
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Selects how to make all records so far durable; the journal takes at most `most` bytes.
+    /// Chooses how to make all records appended so far durable; the journal is used for at most `max_bytes`.
     ///
-    /// When a segment uses the journal for the first time, this syncs the log's directory, unless a
-    /// flush is due anyway.
+    /// When a segment uses the journal for the first time, this syncs the log's directory, unless a flush is due
+    /// anyway.
     pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, most: usize) -> Pending<S> {
         let flush_is_due = self.has_unsynced_names();
         let pending = self.prepare_share_without_sync(journal, most);
@@ -66,15 +66,15 @@ impl<S: Storage> PartitionLog<S> {
             Ok(()) => self.names_unsynced = false,
             Err(error) => self.condition.fail_unless_shortage(&error),
         }
-        // The flush reports a failure.
+        // If the sync failed, the flush reports the error.
         match self.names_unsynced {
             true => Pending::Files,
             false => self.prepare_share_without_sync(journal, most),
         }
     }
 
-    /// As [`PartitionLog::prepare_share`], but returns [`Pending::Files`] instead of syncing the
-    /// directory, for a caller that holds a lock.
+    /// Like [`PartitionLog::prepare_share`], but returns [`Pending::Files`] instead of syncing the directory, for a
+    /// caller that holds a lock.
     pub fn prepare_share_without_sync(
         &mut self,
         journal: &Arc<Journal<S>>,
@@ -104,15 +104,15 @@ impl<S: Storage> PartitionLog<S> {
         Pending::Share(Share { incarnation, topic, position, len, file, end, outcome })
     }
 
-    /// The incarnation of the active segment; a new one if it has none. `None` if its marker cannot
-    /// be created: the log then does without the journal.
+    /// The active segment's incarnation, created if necessary. `None` if its marker cannot be created, in which case
+    /// the log does not use the journal.
     fn incarnation(&mut self, journal: &Journal<S>) -> Option<Arc<Incarnation>> {
         let base = self.active_segment_base();
         let current = |last: &&Arc<Incarnation>| last.segment == base && journal.accepts(last);
         if let Some(current) = self.shared.incarnations.last().filter(current) {
             return Some(Arc::clone(current));
         }
-        // The target of a link may be missing when the journal is replayed.
+        // A symbolic link's target may be missing when the journal is replayed.
         if !matches!(self.home.storage.link_target(&self.home.dir), Ok(None)) {
             return None;
         }
@@ -124,15 +124,15 @@ impl<S: Storage> PartitionLog<S> {
         Some(new)
     }
 
-    /// Whether no record is durable only through the journal. Until then the files must stay open,
-    /// because closing one may lose the report of a failed write.
+    /// Whether no record depends on the journal for durability. Until that is true the files must stay open, because
+    /// closing one may lose a pending write error.
     pub fn is_settled(&self) -> bool {
         !self.shared.unsettled
     }
 
-    /// Applies the result of [`Journal::commit`] for a share; returns the offset up to which the log
-    /// is durable. That is below [`Share::end`] if the journal does not have the share, or if the
-    /// log was truncated or moved meanwhile.
+    /// Applies the result of [`Journal::commit`] for a share, and returns the offset up to which the log is durable.
+    /// That is below [`Share::end`] if the share was not written to the journal, or if the log was truncated or moved
+    /// in the meantime.
     ///
     /// # Errors
     /// The log failed earlier.
@@ -161,8 +161,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Syncs the segments before `base` that have used the journal, and ends their incarnations.
-    /// Once the directory is synced, no entry of the journal applies to them any more.
+    /// Syncs the segments before `base` that have used the journal, and ends their incarnations. Once the directory is
+    /// synced, no journal entry applies to them any more.
     pub(super) fn end_incarnations(&mut self, base: Offset) -> io::Result<()> {
         while let Some(old) = self.shared.incarnations.first().filter(|old| old.segment < base) {
             let ended =

@@ -11,11 +11,11 @@ use crate::window::Window;
 /// A record found by its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Epoch of the leader that appended it.
+    /// The epoch of the leader that appended the record.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
@@ -23,7 +23,7 @@ impl<S: Storage> PartitionLog<S> {
     /// The first record with a timestamp of `target` or later.
     ///
     /// # Errors
-    /// The disk failed, or a batch on it is damaged.
+    /// The disk failed, or a batch is corrupt.
     pub fn offset_for_timestamp(
         &mut self,
         target: Timestamp,
@@ -42,10 +42,10 @@ impl<S: Storage> PartitionLog<S> {
         Ok(None)
     }
 
-    /// Largest timestamp of the batch that holds an offset; `None` before the start and at the end.
+    /// The largest timestamp in the batch that contains an offset; `None` if the offset is not in the log.
     ///
     /// # Errors
-    /// The disk failed, or the batch is damaged.
+    /// The disk failed, or the batch is corrupt.
     pub fn timestamp_at(&mut self, offset: Offset) -> Result<Option<Timestamp>, ReadError> {
         if offset < self.log_start || self.end <= offset {
             return Ok(None);
@@ -57,10 +57,10 @@ impl<S: Storage> PartitionLog<S> {
         Ok(Some(header.max_timestamp))
     }
 
-    /// The record with the largest timestamp, the first if there are several (KIP-734).
+    /// The record with the largest timestamp, or the first such record if there are several (KIP-734).
     ///
     /// # Errors
-    /// As [`PartitionLog::offset_for_timestamp`].
+    /// See [`PartitionLog::offset_for_timestamp`].
     pub fn max_timestamp_offset(&mut self) -> Result<Option<TimestampedOffset>, ReadError> {
         let interval = self.config.index_interval_bytes;
         let mut known = Timestamp::NONE;
@@ -82,15 +82,15 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// The first record of a segment from `start` on with a timestamp of `target` or later.
+    /// The first record of a segment at or after offset `start` with a timestamp of `target` or later.
     fn first_in_segment(
         &mut self,
         index: usize,
         target: Timestamp,
         start: Offset,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        // A batch may begin before the start of the log, and its header may have a wrong maximum
-        // timestamp. So the first batch that qualifies by its header may have no matching record.
+        // A batch may begin before the log start offset, and its header may have a wrong maximum timestamp, so the
+        // first batch whose header qualifies may contain no matching record.
         let mut from = start.max(self.segments[index].base());
         while let Some(placed) = self.segments[index].locate_timestamp(&self.home, target, from)? {
             let found = self.first_record(index, &placed, |timestamp, offset| {

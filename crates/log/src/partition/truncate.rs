@@ -15,17 +15,16 @@ use crate::storage::{Storage, if_exists, sync_file, sync_names};
 use crate::window::Window;
 
 impl<S: Storage> PartitionLog<S> {
-    /// Truncates the log to `offset`, or to the start of the batch that contains it. An offset at
-    /// or after the end removes no record; one before the log start removes all, and the log
-    /// continues at `offset`. Returns the new end. The removed records cannot reappear after a
-    /// power cut.
+    /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
+    /// offset. An offset at or above the log end offset removes no record; one below the log start offset removes all,
+    /// and the log continues at `offset`. The removed records cannot reappear after a power failure.
     ///
-    /// If the caller stores a recovery point above the new end, it must lower it first: otherwise
-    /// an incomplete write after a later power cut would be reported as damage.
+    /// If the caller has checkpointed a recovery point above the new end, it must lower that first: otherwise a torn
+    /// write in a later power failure would be reported as corruption.
     ///
     /// # Errors
-    /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were changed in
-    /// part, the log rejects all later changes, and must be recovered.
+    /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
+    /// all later changes and must be recovered.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, LogError> {
         self.refuse_if_failed()?;
         if offset < self.log_start {
@@ -33,8 +32,8 @@ impl<S: Storage> PartitionLog<S> {
             return self.truncate_fully(offset, written).map(|()| self.end);
         }
         if offset >= self.end {
-            // KAFKA-10706: an epoch that this replica led without a record may begin at the end of
-            // the log, and must be removed even if the new leader's log is longer.
+            // KAFKA-10706: an epoch in which this replica was leader but wrote no record may start at the log end
+            // offset, and must be removed even if the new leader's log is longer.
             self.epochs.truncate_from_end(self.end);
             return Ok(self.end);
         }
@@ -45,8 +44,8 @@ impl<S: Storage> PartitionLog<S> {
         cut.map(|()| self.end)
     }
 
-    // Ends all that could write old bytes or epochs after the truncation. If that fails, no record
-    // has changed.
+    // Stops everything that could write stale bytes or epochs after the truncation. If that fails, no record has
+    // changed.
     fn begin_truncation(&mut self) -> io::Result<()> {
         self.abort_compaction();
         self.revoke_flushes()?;
@@ -55,13 +54,13 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    // The truncation is durable before anything is appended: otherwise old bytes could reappear
-    // after newer ones, as if they continued them.
+    // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
+    // as if they continued them.
     fn cut(&mut self, offset: Offset) -> Result<(), LogError> {
         let keep = self.segment_of(offset) + 1;
         let gone = self.segments.split_off(keep);
         let Self { segments, home, .. } = self;
-        let active = segments.last_mut().expect("a log has a segment");
+        let active = segments.last_mut().expect("a log has at least one segment");
         let place = active.locate(home, offset, &mut Window::default())?;
         let end = match place {
             Some(placed) => placed.header.base_offset,
@@ -73,8 +72,9 @@ impl<S: Storage> PartitionLog<S> {
         self.remove_all(&gone, |at| at > end)?;
         if let Some(placed) = place {
             let Self { segments, home, .. } = self;
-            let (active, older) = segments.split_last_mut().expect("a log has a segment");
-            // The records before the cut must be durable before the cut is.
+            let (active, older) =
+                segments.split_last_mut().expect("a log has at least one segment");
+            // The records before the truncation point must be durable before the truncation is.
             for segment in older.iter_mut().filter(|segment| segment.is_unsynced()) {
                 sync_file(&*segment.file(home)?)?;
             }
@@ -114,13 +114,13 @@ impl<S: Storage> PartitionLog<S> {
         sync_names(&*self.home.storage, &self.home.dir)
     }
 
-    /// Deletes all records and restarts the log durably with the next offset `start`. If that is the
-    /// log's end, no crash leaves a log that ends earlier. If it is before the end and the caller stores
-    /// a recovery point, it must set that to 0 first.
+    /// Deletes all records and durably restarts the log at offset `start`. If `start` is the log end offset, a crash
+    /// cannot leave a log that ends earlier. If it is lower, the caller must first set any checkpointed recovery point
+    /// to 0.
     ///
     /// # Errors
-    /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were changed in
-    /// part, the log rejects all later changes, and must be recovered.
+    /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
+    /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
         self.refuse_if_failed()?;
         if start == self.end && self.active_segment_base() < start {
@@ -132,7 +132,7 @@ impl<S: Storage> PartitionLog<S> {
         self.condition.end_truncation(emptied.is_ok());
         self.check();
         emptied?;
-        // The log counts as durable up to `start` from now on.
+        // Flush, because from now on the log is considered durable up to `start`.
         self.flush().map(drop).inspect_err(|_| self.condition.fail())
     }
 
@@ -145,7 +145,7 @@ impl<S: Storage> PartitionLog<S> {
         if start == self.end {
             self.remove_snapshots(|_| true)?;
             while let [oldest, _, ..] = self.segments.as_slice() {
-                // One at a time, so that a power cut leaves no gap.
+                // Delete one segment at a time, so that a power failure leaves no gap.
                 sync_names(&*self.home.storage, &self.home.dir)?;
                 remove_segment(&self.home, oldest.base())?;
                 self.segments.remove(0);

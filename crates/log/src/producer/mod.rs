@@ -1,7 +1,7 @@
-//! The producers' state in a partition, which detects duplicates and gaps (KIP-98, KIP-360).
+//! A partition's producer state, which detects duplicates and sequence gaps (KIP-98, KIP-360).
 //!
-//! It is checked before an append and updated after it, loaded from snapshots and rebuilt from
-//! batches. Transactions are tracked as far as batches show them.
+//! Batches are validated against the state before an append, and update it afterwards. The state is loaded from
+//! snapshots and rebuilt from batches. Transactions are tracked as far as the batches reveal them.
 
 mod snapshot;
 #[cfg(test)]
@@ -22,10 +22,10 @@ pub(crate) use snapshot::{decode, encode};
 use verification::Verifications;
 pub use verification::{TransactionGuard, TransactionalWrite};
 
-/// Number of batches remembered per producer: as many as a client may have in flight.
+/// Number of batches retained per producer: as many as a client may have in flight.
 const BATCHES_KEPT: usize = 5;
 
-/// One appended batch of a producer.
+/// The metadata of a producer's appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RememberedBatch {
     pub(crate) last_sequence: Sequence,
@@ -35,7 +35,7 @@ pub(crate) struct RememberedBatch {
 }
 
 impl RememberedBatch {
-    /// The remembered data of a batch; `None` if it has no sequence.
+    /// Extracts the metadata from a header; `None` if the batch has no sequence.
     fn of(header: &BatchHeader) -> Option<Self> {
         Some(Self {
             last_sequence: header.last_sequence()?,
@@ -46,7 +46,7 @@ impl RememberedBatch {
     }
 
     fn first_sequence(&self) -> Sequence {
-        // Subtracts with the wrap-around of sequence numbers, after 2^31 values.
+        // Sequence numbers wrap around at 2^31.
         Sequence(self.last_sequence.0.wrapping_sub(self.offset_delta) & i32::MAX.unsigned_abs())
     }
 
@@ -61,11 +61,10 @@ pub(crate) struct ProducerEntry {
     pub(crate) epoch: Option<ProducerEpoch>,
     pub(crate) batches: VecDeque<RememberedBatch>,
     pub(crate) last_timestamp: Timestamp,
-    // Epoch of the transaction coordinator that wrote the last marker; as in Kafka's files, -1 for
-    // none.
+    // The coordinator epoch of the last transaction marker; -1 for none, as in Kafka's files.
     pub(crate) coordinator_epoch: i32,
     pub(crate) transaction_start: Option<Offset>,
-    /// Whether it was loaded from a snapshot, which only has the last batch; the log may have more.
+    /// Whether the entry was loaded from a snapshot, which holds only the last batch; the log may contain more.
     pub(crate) partial: bool,
 }
 
@@ -95,7 +94,7 @@ impl ProducerEntry {
             self.batches.pop_front();
         }
         self.batches.push_back(batch);
-        assert!(self.batches.len() <= BATCHES_KEPT, "no more than five batches are kept");
+        assert!(self.batches.len() <= BATCHES_KEPT, "at most five batches are retained");
     }
 
     pub(crate) fn last_sequence(&self) -> Option<Sequence> {
@@ -108,29 +107,29 @@ impl ProducerEntry {
 pub struct ProducerView {
     /// The producer.
     pub producer_id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's latest epoch.
     pub epoch: Option<ProducerEpoch>,
-    /// Its last sequence.
+    /// The producer's last sequence number.
     pub last_sequence: Option<Sequence>,
-    /// Timestamp of its last batch.
+    /// The timestamp of the producer's last batch.
     pub last_timestamp: Timestamp,
-    /// Epoch of the coordinator of its last transaction marker; `None` if there was none.
+    /// The coordinator epoch of the producer's last transaction marker; `None` if there was none.
     pub coordinator_epoch: Option<u32>,
-    /// First offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
 }
 
-/// Producers of one partition.
+/// The producer state of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     entries: HashMap<ProducerId, ProducerEntry>,
     open: BTreeMap<Offset, ProducerId>,
-    /// First and last offsets of transactions whose markers may not be committed yet.
+    /// First and last offsets of completed transactions whose markers may not be below the high watermark yet.
     ended: VecDeque<(Offset, Offset)>,
     verifications: Verifications,
 }
 
-/// The marker of a transaction.
+/// A transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) aborts: bool,
@@ -140,11 +139,10 @@ pub(crate) struct Marker {
 /// Whether a batch may begin a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Yes: verification is disabled (`transaction.partition.verification.enable`).
+    /// Always, because verification is disabled (`transaction.partition.verification.enable`).
     Free,
-    /// Only if the guard is still valid that
-    /// [`PartitionLog::ask_transaction`](crate::PartitionLog::ask_transaction) returned before the
-    /// coordinator was asked.
+    /// Only with a valid guard, which [`PartitionLog::ask_transaction`](crate::PartitionLog::ask_transaction) returned
+    /// before the verification request was sent to the coordinator.
     Guarded(Option<TransactionGuard>),
 }
 
@@ -156,17 +154,17 @@ impl Default for Admission {
 }
 
 impl Producers {
-    /// Checks a client's batch against the producer's previous ones.
+    /// Validates a client's batch against the producer's previous batches.
     ///
-    /// Returns the earlier batch if this is a duplicate of it.
+    /// Returns the original batch if this one is a duplicate.
     pub(crate) fn check(
         &self,
         header: &BatchHeader,
     ) -> Result<Option<RememberedBatch>, AppendError> {
         let Some((producer_id, epoch, first)) = identity(header) else { return Ok(None) };
         let Some(entry) = self.entries.get(&producer_id) else {
-            // The state was lost by retention or expiry. Then any sequence is valid (KIP-360),
-            // unless the producer has a new epoch for each transaction.
+            // The state was lost through retention or expiration. Any sequence is then valid (KIP-360), unless the
+            // producer's epoch is bumped with each transaction.
             let allowed = self.verifications.allows(producer_id, first, false);
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
@@ -196,7 +194,7 @@ impl Producers {
         Err(AppendError::OutOfOrderSequence { producer_id, first, last })
     }
 
-    /// Checks that no producer with the same id and a newer epoch has written.
+    /// Checks that the producer is not fenced by a newer epoch.
     pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), AppendError> {
         let identity = identity(header);
         identity.map_or(Ok(()), |(producer_id, epoch, _)| self.check_newer(producer_id, epoch))
@@ -215,8 +213,8 @@ impl Producers {
         }
     }
 
-    /// Checks that a batch belongs to the producer's open transaction, or begins one that this
-    /// guard allows, or is not transactional while none is open.
+    /// Checks that a batch continues the producer's open transaction, begins one that `admission` allows, or is
+    /// non-transactional while no transaction is open.
     pub(crate) fn check_transaction(
         &self,
         header: &BatchHeader,
@@ -240,8 +238,8 @@ impl Producers {
         Err(AppendError::NoTransaction(producer_id))
     }
 
-    /// Creates a guard for a producer that begins a transaction; `None` if its transaction is open
-    /// already.
+    /// Creates a verification guard for a producer that begins a transaction; `None` if its transaction is already
+    /// open.
     pub(crate) fn ask(
         &mut self,
         write: TransactionalWrite,
@@ -259,8 +257,8 @@ impl Producers {
         Ok(Some(self.verifications.ask(write, bumps_epochs, now)))
     }
 
-    /// Checks a marker before it is written. With `bumps_epochs` the marker must have the epoch
-    /// after the transaction's: an older one belongs to a transaction that has ended (KIP-1228).
+    /// Validates a marker before it is written. With `bumps_epochs`, the marker's epoch must be higher than the
+    /// transaction's: an older one belongs to a transaction that has already ended (KIP-1228).
     pub(crate) fn check_marker(
         &self,
         header: &BatchHeader,
@@ -284,7 +282,7 @@ impl Producers {
         Ok(())
     }
 
-    /// Notes an appended batch of data.
+    /// Updates the state for an appended data batch.
     pub(crate) fn note(&mut self, header: &BatchHeader) {
         let (Some(producer_id), Some(batch)) = (header.producer_id, RememberedBatch::of(header))
         else {
@@ -303,7 +301,7 @@ impl Producers {
         }
     }
 
-    /// Notes the marker that ends a producer's transaction; returns the transaction if it was aborted.
+    /// Updates the state for a marker that ends a producer's transaction; returns the transaction if it was aborted.
     pub(crate) fn note_marker(
         &mut self,
         header: &BatchHeader,
@@ -335,17 +333,16 @@ impl Producers {
     pub(crate) fn set_time(&mut self, producer_id: ProducerId, timestamp: Timestamp) {
         if let Some(entry) = self.entries.get_mut(&producer_id) {
             entry.last_timestamp = timestamp;
-            entry.batches.back_mut().expect("it has a last batch").timestamp = timestamp;
+            entry.batches.back_mut().expect("the producer has a last batch").timestamp = timestamp;
         }
     }
 
-    /// Whether the log may have more batches of a producer than its state. Returns true only once.
+    /// Whether the log may contain more of a producer's batches than its state. Returns true only once.
     pub(crate) fn take_partial(&mut self, producer_id: ProducerId) -> bool {
         self.entries.get_mut(&producer_id).is_some_and(|entry| std::mem::take(&mut entry.partial))
     }
 
-    /// Adds the batches of a producer from the log, oldest first; returns true if there were new
-    /// ones.
+    /// Restores a producer's recent batches from log headers, given oldest first; returns true if that added any.
     pub(crate) fn recall(&mut self, producer_id: ProducerId, headers: &[BatchHeader]) -> bool {
         let Some(entry) = self.entries.get_mut(&producer_id) else { return false };
         let same = |header: &&BatchHeader| {
@@ -368,8 +365,8 @@ impl Producers {
         self.open.keys().next().copied()
     }
 
-    /// First offset of the oldest transaction that is open, or whose marker is not below the high
-    /// watermark: another leader may not have that marker. Forgets the transactions before.
+    /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark and may
+    /// therefore be missing on a new leader. Forgets transactions that completed below the high watermark.
     pub(crate) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
         while self.ended.front().is_some_and(|(_, last)| *last < high_watermark) {
             self.ended.pop_front();
@@ -407,7 +404,7 @@ impl Producers {
         views
     }
 
-    /// The end of each producer's sequence, for compaction.
+    /// Each producer's last record, for compaction.
     pub(crate) fn last_records(&self) -> HashMap<ProducerId, LastRecord> {
         let last = |entry: &ProducerEntry| LastRecord {
             offset: entry.batches.back().map(|batch| batch.last_offset),
@@ -422,7 +419,7 @@ impl Producers {
     }
 }
 
-// Batches with a producer id but without an epoch or sequence were refused earlier.
+// Batches with a producer id but without an epoch or sequence have already been rejected.
 fn identity(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch, Sequence)> {
     Some((header.producer_id?, header.producer_epoch?, header.base_sequence?))
 }

@@ -9,10 +9,10 @@ use crate::format::{SNAPSHOT_CRC_AT, SNAPSHOT_ENTRIES_AT, SNAPSHOT_ENTRY_LEN, SN
 use crate::generated::ProducerSnapshot;
 use crate::generated::producer_snapshot::ProducerEntry as StoredEntry;
 
-/// Why a snapshot cannot be used; an older one or the batches are used instead.
+/// Why a snapshot cannot be used; recovery falls back to an older snapshot or to the batches.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    #[error("version {0} is not known")]
+    #[error("unknown snapshot version {0}")]
     Version(i16),
     #[error("checksum does not match")]
     Crc,
@@ -21,7 +21,7 @@ pub(crate) enum SnapshotError {
 }
 
 pub(crate) fn encode(producers: &Producers) -> Bytes {
-    // Sorted by id, so that equal states give equal files.
+    // Sort by id, so that equal states produce identical files.
     let mut sorted: Vec<_> = producers.entries.iter().collect();
     sorted.sort_unstable_by_key(|(id, _)| **id);
     let producer_entries = sorted.into_iter().map(|(id, entry)| store(*id, entry)).collect();
@@ -29,7 +29,7 @@ pub(crate) fn encode(producers: &Producers) -> Bytes {
     let capacity = SNAPSHOT_ENTRIES_AT + 4 + producers.entries.len() * SNAPSHOT_ENTRY_LEN;
     let mut file = Writer::with_capacity(capacity);
     file.put_i16(SNAPSHOT_VERSION);
-    snapshot.encode(SNAPSHOT_VERSION, &mut file).expect("every state fits the format");
+    snapshot.encode(SNAPSHOT_VERSION, &mut file).expect("producer state is always encodable");
     let mut file = BytesMut::from(file.into_bytes());
     let crc = ottla_record::crc32c(file.get(SNAPSHOT_ENTRIES_AT..).unwrap_or_default());
     if let Some(slot) = file.get_mut(SNAPSHOT_CRC_AT..SNAPSHOT_ENTRIES_AT) {

@@ -1,4 +1,4 @@
-//! The batches of a producer, with the expected result of each.
+//! Tests that feed sequences of batches to the producer state and check each result.
 
 use ottla_record::{Attributes, BatchHeader, format};
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ fn outcome(producers: &mut Producers, header: &BatchHeader) -> String {
             producers.note(header);
             "new".to_owned()
         }
-        Ok(Some(batch)) => format!("repeat of {}..{}", batch.first_offset(), batch.last_offset),
+        Ok(Some(batch)) => format!("duplicate of {}..{}", batch.first_offset(), batch.last_offset),
         Err(AppendError::OutOfOrderSequence { first, last, .. }) => {
             format!("{first} does not follow {:?}", last.map(|last| last.0))
         }
@@ -44,18 +44,18 @@ fn a_producers_story() {
     let mut producers = Producers::default();
     let mut offset = 0;
     let story = [
-        // epoch, first sequence, records -> what happens
+        // (epoch, first sequence, record count) -> expected outcome
         ((0, 5, 1), "new"), // unknown producer: any sequence
         ((0, 6, 2), "new"),
-        ((0, 6, 2), "repeat of 1..2"),
-        ((0, 5, 1), "repeat of 0..0"),
-        ((0, 7, 1), "7 does not follow Some(7)"), // overlaps, but is no repeat
+        ((0, 6, 2), "duplicate of 1..2"),
+        ((0, 5, 1), "duplicate of 0..0"),
+        ((0, 7, 1), "7 does not follow Some(7)"), // overlaps, but is not a duplicate
         ((0, 9, 1), "9 does not follow Some(7)"),
         ((0, 8, 1), "new"),
         ((1, 3, 1), "3 does not follow None"), // a new epoch begins at 0
         ((1, 0, 1), "new"),
         ((0, 9, 1), "epoch 0 is fenced by 1"),
-        ((0, 8, 1), "epoch 0 is fenced by 1"), // repeats of older epochs are fenced too
+        ((0, 8, 1), "epoch 0 is fenced by 1"), // duplicates from older epochs are fenced too
         ((1, 1, 1), "new"),
     ];
     for ((epoch, first, count), expected) in story {
@@ -76,12 +76,12 @@ fn five_batches_are_remembered_and_sequences_wrap() {
         let first = Sequence(start).plus(step).0;
         assert_eq!(outcome(&mut producers, &batch(1, 0, first, 1, step.into())), "new");
     }
-    assert_eq!(outcome(&mut producers, &batch(1, 0, 0, 1, 99)), "repeat of 3..3");
-    assert_eq!(outcome(&mut producers, &batch(1, 0, start + 1, 1, 99)), "repeat of 1..1");
+    assert_eq!(outcome(&mut producers, &batch(1, 0, 0, 1, 99)), "duplicate of 3..3");
+    assert_eq!(outcome(&mut producers, &batch(1, 0, start + 1, 1, 99)), "duplicate of 1..1");
     assert_eq!(
         outcome(&mut producers, &batch(1, 0, start, 1, 99)),
         format!("{start} does not follow Some(2)"),
-        "the sixth last is forgotten"
+        "only the last five batches are retained"
     );
 }
 
@@ -128,12 +128,11 @@ fn a_snapshot_is_kafkas() {
         let mut bad = file.to_vec();
         bad[at] ^= 1;
         assert!(decode(bad.into()).is_err(), "byte {at}");
-        assert!(decode(file.slice(..at)).is_err(), "cut at {at}");
+        assert!(decode(file.slice(..at)).is_err(), "truncated at {at}");
     }
 }
 
-/// The state as loaded from a snapshot, which only has the last batch of each producer, as in
-/// Kafka.
+/// The state as loaded from a snapshot, which holds only each producer's last batch, as in Kafka.
 fn as_stored(mut producers: Producers) -> Producers {
     for entry in producers.entries.values_mut() {
         entry.partial = true;

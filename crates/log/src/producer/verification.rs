@@ -1,6 +1,6 @@
-//! Verification of transactions (KIP-890): before a producer's first batch of a transaction, the
-//! leader asks the producer's coordinator. The answer is valid only if no transaction of that
-//! producer has ended meanwhile.
+//! Transaction verification (KIP-890): before a producer's first batch of a transaction, the leader verifies the
+//! transaction with the coordinator. The response is valid only if no transaction of that producer has ended in the
+//! meantime.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,14 +17,14 @@ pub struct TransactionGuard(u64);
 pub struct TransactionalWrite {
     /// The producer.
     pub producer: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
     /// Sequence of the first record.
     pub first: Sequence,
 }
 
 impl TransactionalWrite {
-    /// The write of a batch; `None` if it is not transactional.
+    /// Extracts the write from a batch header; `None` if the batch is not transactional.
     pub fn of(header: &BatchHeader) -> Option<Self> {
         let (producer, epoch) = (header.producer_id?, header.producer_epoch?);
         let write = Self { producer, epoch, first: header.base_sequence? };
@@ -32,19 +32,19 @@ impl TransactionalWrite {
     }
 }
 
-/// A request to a coordinator.
+/// A pending verification with a transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Question {
     guard: TransactionGuard,
     epoch: ProducerEpoch,
-    /// Lowest sequence of the batches so far: a later batch must not be written before it.
+    /// The lowest sequence seen so far: a later batch must not be written before that batch.
     first: Sequence,
-    /// Whether the producer has a new epoch for each transaction.
+    /// Whether the producer's epoch is bumped with each transaction.
     bumps_epochs: bool,
     since: WallTime,
 }
 
-/// Pending requests, one for each producer.
+/// Pending verifications, at most one per producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verifications {
     questions: HashMap<ProducerId, Question>,
@@ -78,8 +78,7 @@ impl Verifications {
         guard.is_some() && self.questions.get(&producer).map(|question| question.guard) == guard
     }
 
-    /// Whether the first batch of a transaction may have this sequence; `known` is false if the
-    /// producer has no state.
+    /// Whether the first batch of a transaction may have this sequence; `has_state` is false for an unknown producer.
     pub(crate) fn allows(&self, producer: ProducerId, first: Sequence, known: bool) -> bool {
         self.questions.get(&producer).is_none_or(|question| {
             let begins = known || !question.bumps_epochs || first == Sequence::ZERO;
@@ -87,13 +86,13 @@ impl Verifications {
         })
     }
 
-    /// Notes that the transaction has begun.
+    /// Clears the verification once the transaction has begun.
     pub(crate) fn begun(&mut self, producer: ProducerId) {
         self.questions.remove(&producer);
     }
 
-    /// Notes the end of a transaction. If the producer has a new epoch for each, the request may be
-    /// about the next one.
+    /// Invalidates the verification when a transaction ends, unless the epoch is bumped with each transaction and the
+    /// verification is for the next one.
     pub(crate) fn ended(&mut self, producer: ProducerId, epoch: Option<ProducerEpoch>) {
         let next = |question: &Question| question.bumps_epochs && Some(question.epoch) == epoch;
         if self.questions.get(&producer).is_some_and(|question| !next(question)) {
@@ -101,7 +100,7 @@ impl Verifications {
         }
     }
 
-    /// Removes requests that are older than `expiration`.
+    /// Removes verifications that are older than `expiration`.
     pub(crate) fn expire(&mut self, now: WallTime, expiration: Duration) {
         let oldest = now.minus(expiration);
         self.questions.retain(|_, question| oldest < question.since);
@@ -127,7 +126,7 @@ mod tests {
             let guard = ask(&mut all, 1, 0, bumps);
             all.ended(PRODUCER, Some(ProducerEpoch(marker)));
             assert_eq!(all.holds(PRODUCER, Some(guard)), holds, "{bumps} {marker}");
-            // The next request has another guard, even if everything else is equal.
+            // The next verification gets a new guard, even if everything else is equal.
             assert_eq!(ask(&mut all, 1, 0, bumps) == guard, holds);
         }
     }
@@ -138,13 +137,12 @@ mod tests {
         assert_eq!(ask(&mut all, 0, 5, false), ask(&mut all, 0, 3, false));
         assert!(!all.allows(PRODUCER, Sequence(5), true));
         assert!(all.allows(PRODUCER, Sequence(3), true));
-        // A new epoch needs a new request.
+        // A new epoch resets the lowest sequence.
         ask(&mut all, 1, 7, false);
         assert!(all.allows(PRODUCER, Sequence(7), true));
         all.begun(PRODUCER);
         assert!(all.allows(PRODUCER, Sequence(9), true));
-        // For a producer without state the first sequence must be 0 if it has a new epoch for each
-        // transaction.
+        // An unknown producer must start at sequence 0 if its epoch is bumped with each transaction.
         ask(&mut all, 1, 7, true);
         assert!(!all.allows(PRODUCER, Sequence(7), false));
         assert!(all.allows(PRODUCER, Sequence(7), true));

@@ -1,5 +1,5 @@
-//! Checks the batches of one segment and rebuilds its indexes: the part of a recovery that reads
-//! every byte. Segments are independent, so the caller may check several at once.
+//! Checks the batches of one segment and rebuilds its indexes: the part of recovery that reads every byte. Segments are
+//! independent, so the caller may check several in parallel.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,10 +15,9 @@ use crate::segment::{Home, Segment};
 use crate::storage::Storage;
 use crate::walk::{CheckedWalk, written_end};
 
-/// A segment that a recovery must check.
+/// A segment that recovery must check.
 ///
-/// [`SegmentCheck::run`] may be called on any thread. Checks that the caller has not run are run by
-/// the recovery.
+/// [`SegmentCheck::run`] may be called on any thread. Recovery itself runs any checks that the caller has not.
 #[derive(Debug)]
 pub struct SegmentCheck<S: Storage> {
     home: Home<S>,
@@ -30,19 +29,19 @@ pub struct SegmentCheck<S: Storage> {
 /// Result of a check.
 #[derive(Debug)]
 pub(crate) struct Checked {
-    /// First batches of the leader epochs, in order.
+    /// The leader epochs and their start offsets, in order.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Whether any complete batch has a producer.
+    /// Whether any complete batch has a producer id.
     pub(super) producers: bool,
     /// End of the last complete batch in the file.
     pub(super) position: u64,
     /// Offset after the last complete batch.
     pub(super) next: Offset,
-    /// What is wrong with the next batch, if there is one.
+    /// The error in the batch after the last complete one, if any.
     pub(super) damage: Option<BatchError>,
     /// Length of the file.
     pub(super) len: u64,
-    /// Length of the file without the zeros at its end, which are preallocated space.
+    /// Length of the file without its trailing zeros, which are preallocated space.
     pub(super) written: u64,
 }
 
@@ -52,7 +51,7 @@ impl<S: Storage> SegmentCheck<S> {
         Self { home, segment, index_interval, outcome: None }
     }
 
-    /// Checks the segment, unless that was done. The recovery reports errors.
+    /// Checks the segment, unless it was already checked. Errors are reported by the recovery.
     pub fn run(&mut self) {
         if self.outcome.is_none() {
             self.outcome = Some(self.check());

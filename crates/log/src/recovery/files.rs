@@ -1,4 +1,4 @@
-//! Sorts the files of a partition's directory, and finds leftover ones.
+//! Classifies the files in a partition directory, and finds leftover files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,14 +19,14 @@ use crate::journal::marked_segment;
 use crate::segment::{Home, Segment};
 use crate::storage::{DirEntry, Storage, if_exists};
 
-/// Content of a partition's directory, as it will be after the steps.
+/// The contents of a partition directory as they will be after `steps`.
 pub(super) struct Found<F> {
     pub(super) segments: Vec<Segment<F>>,
     pub(super) unindexed: Vec<Offset>,
-    /// First segment whose index of aborted transactions has an invalid length.
+    /// The first segment whose transaction index has an invalid length.
     pub(super) untold: Option<Offset>,
     pub(super) snapshots: Vec<Offset>,
-    /// Complete a compaction that a crash has interrupted, and remove leftover files.
+    /// Steps that complete a compaction interrupted by a crash, and remove leftover files.
     pub(super) steps: Vec<Step>,
     /// Number of leftover files.
     pub(super) left_over: usize,
@@ -39,7 +39,7 @@ pub(super) fn sort_files<S: Storage>(home: &Home<S>) -> Result<Found<S::File>, O
         let segment = marked_segment(&entry.name)?;
         Some(Step::EndIncarnation { marker: entry.path.clone(), segment })
     };
-    // These come first: each step that changes a segment syncs the directory before it does.
+    // Remove the markers first: each step that modifies a segment syncs the directory before it does so.
     let mut steps: Vec<_> = entries.iter().filter_map(marker).collect();
     steps.extend(finish_swaps(home, &mut entries)?);
     let mut files: BTreeMap<&str, BTreeMap<Offset, &DirEntry>> = BTreeMap::new();
@@ -97,12 +97,12 @@ pub(super) fn sort_files<S: Storage>(home: &Home<S>) -> Result<Found<S::File>, O
     Ok(Found { segments, unindexed, untold, snapshots, steps, left_over: left_over.len() })
 }
 
-/// Whether a file still has the name that a compaction gave it.
+/// Whether a file still has its `.swap` suffix.
 fn is_swap(entry: &DirEntry) -> bool {
     entry.path.as_os_str().as_encoded_bytes().ends_with(SWAP_SUFFIX.as_bytes())
 }
 
-/// Removes the files of a segment; the log file first, because recovery removes indexes without it.
+/// Deletes a segment's files, starting with the log file, because recovery deletes orphaned indexes.
 pub(crate) fn remove_segment<S: Storage>(home: &Home<S>, base: Offset) -> io::Result<()> {
     for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX] {
         if_exists(home.storage.remove_file(&home.dir.join(file_name(base, suffix))))?;

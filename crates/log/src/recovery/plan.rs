@@ -1,5 +1,5 @@
-//! What a recovery changes on disk, as a value: it is decided completely before the first change, so that damage which
-//! needs the operator leaves every file as it was.
+//! The changes that a recovery makes on disk, as data. The plan is complete before the first change, so that corruption
+//! that needs an operator leaves every file untouched.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::storage::{
     Storage, StorageFile, if_exists, read_full, sync_file, sync_names, unless_shortage,
 };
 
-/// One change. A crash may come after each of them; the next recovery completes the rest.
+/// One change on disk. After a crash between any two steps, the next recovery completes the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Writes the id of the topic into a directory that has none.
@@ -27,15 +27,15 @@ pub(super) enum Step {
     EndIncarnation { marker: PathBuf, segment: Offset },
     /// Removes a file.
     Remove(PathBuf),
-    /// Renames a file of a compaction that a crash has interrupted.
+    /// Renames a file of a compaction that was interrupted by a crash.
     Rename { from: PathBuf, to: PathBuf },
-    /// Makes all names in the directory durable.
+    /// Syncs the directory.
     SyncNames,
     /// Writes the rebuilt indexes of a segment.
     WriteIndexes(Offset),
-    /// Copies bytes of a segment to a file of their own, before they are cut off.
+    /// Copies a segment's bytes to a quarantine file before they are truncated.
     Quarantine { segment: Offset, from: u64, to: u64 },
-    /// Takes a segment out of the log. Unless its file is empty, that is renamed and kept.
+    /// Removes a segment from the log. A non-empty log file is renamed to a quarantine file.
     SetAside(Offset),
     /// Truncates a segment durably, so that old bytes cannot reappear after later appends.
     Truncate { segment: Offset, to: u64 },
@@ -43,7 +43,7 @@ pub(super) enum Step {
     CreateSegment(Offset),
 }
 
-/// All changes in order, and the log as it is after them.
+/// All steps in order, and the state of the log after them.
 pub(super) struct Plan<S: Storage> {
     pub(super) steps: Vec<Step>,
     pub(super) parts: Parts<S>,
@@ -51,7 +51,7 @@ pub(super) struct Plan<S: Storage> {
 }
 
 impl<S: Storage> Plan<S> {
-    /// Makes the changes.
+    /// Applies all steps.
     pub(super) fn carry_out(self) -> Result<(Parts<S>, RecoveryReport), OpenError> {
         let Self { steps, mut parts, mut report } = self;
         if steps.iter().any(|step| matches!(step, Step::Rename { .. })) {
@@ -80,7 +80,7 @@ impl Step {
                 storage.replace_small(&path, render_topic_id(*id).as_bytes())
             }
             Self::EndIncarnation { marker, segment } => remove_marker(&**storage, marker, *segment),
-            // While the process runs, deleted files are also removed when their delay is over.
+            // In a running process, the delayed deletion may already have removed the file.
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
             Self::Rename { from, to } => storage.rename(from, to),
             Self::SyncNames => sync_names(&**storage, dir),
@@ -115,7 +115,7 @@ impl Step {
         }
     }
 
-    /// The file or directory to name if the disk fails.
+    /// The path to report if the step fails.
     fn place(&self, dir: &Path) -> PathBuf {
         match self {
             Self::Remove(path) | Self::EndIncarnation { marker: path, .. } => path.clone(),
@@ -136,7 +136,8 @@ fn find<F: StorageFile>(segments: &[Segment<F>], base: Offset) -> Option<usize> 
     segments.binary_search_by_key(&base, Segment::base).ok()
 }
 
-/// The last segment keeps its indexes in memory, because it will grow; so they can wait for space.
+/// Writes a segment's indexes. The last segment keeps its indexes in memory because it will grow, so a resource
+/// shortage is tolerated for it.
 fn write_indexes<S: Storage>(
     home: &Home<S>,
     segments: &mut [Segment<S::File>],
@@ -150,7 +151,7 @@ fn write_indexes<S: Storage>(
     }
 }
 
-/// Copies the bytes to a file of their own and syncs it; returns its path and their number.
+/// Copies the bytes to a quarantine file and syncs it; returns its path and the number of bytes.
 fn quarantine<S: Storage>(
     home: &Home<S>,
     segment: Offset,
@@ -184,7 +185,7 @@ fn copy<F: StorageFile>(source: &F, range: Range<u64>, target: &F) -> io::Result
     Ok(at - range.start)
 }
 
-/// An unused path for bytes of a segment, so that those of an earlier recovery stay.
+/// An unused quarantine path for a segment, so that files from an earlier recovery are not overwritten.
 pub(crate) fn quarantine_path<S: Storage>(
     storage: &S,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! Rebuilds the producers' state from a snapshot and the batches after it.
+//! Rebuilds the producer state from a snapshot and the batches after it.
 
 use std::sync::Arc;
 
@@ -14,28 +14,28 @@ use crate::storage::Storage;
 use crate::walk::{HeaderWalk, read_batch, with_true_time};
 use crate::window::Window;
 
-/// Input of a rebuild.
+/// The input to a producer state rebuild.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replay<'a> {
-    /// First segment whose index of aborted transactions must be rebuilt; all later ones are too.
+    /// The first segment whose transaction index must be rebuilt; so must those of all later segments.
     pub(crate) untold: Option<Offset>,
-    /// Segments without batches of producers, in order.
+    /// Segments that have no batches with a producer id, in order.
     pub(crate) plain: &'a [Offset],
-    /// End of the log.
+    /// The log end offset.
     pub(crate) end: Offset,
     pub(crate) limits: &'a DecompressLimits,
 }
 
-/// The state at the end of the log, from the newest usable snapshot and the batches after it.
-/// Snapshots that cannot be read are ignored, and replaced by the next one. Changes no file: the
-/// caller writes the rebuilt indexes of aborted transactions.
+/// Rebuilds the producer state at the log end offset from the newest usable snapshot and the batches after it. An
+/// unreadable snapshot is skipped in favor of the next older one. Modifies no file: the caller writes the rebuilt
+/// transaction indexes.
 pub(crate) fn rebuild_producers<S: Storage>(
     home: &Home<S>,
     segments: &mut [Segment<S::File>],
     snapshots: &mut Vec<Offset>,
     replay: Replay<'_>,
 ) -> Result<Producers, ReadError> {
-    // A snapshot from before the first segment would have state of deleted records.
+    // A snapshot from before the first segment would contain state for deleted records.
     let first = segments.first().map_or(Offset::ZERO, Segment::base);
     snapshots.retain(|at| first <= *at);
     let (mut producers, from) = newest_snapshot(home, snapshots, replay.untold)?;
@@ -59,8 +59,8 @@ pub(crate) fn rebuild_producers<S: Storage>(
     Ok(producers)
 }
 
-/// Corrects the times of the producers' last batches in a snapshot: if a header had no valid
-/// timestamp, they are 0 or less.
+/// Corrects a snapshot's last timestamps from the records. They are 0 or less if the batch header had no valid
+/// timestamp.
 fn ask_the_records<S: Storage>(
     home: &Home<S>,
     segments: &mut [Segment<S::File>],

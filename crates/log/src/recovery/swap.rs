@@ -1,8 +1,8 @@
-//! Completes a compaction that a crash has interrupted, as Kafka's `LogLoader` does.
+//! Completes a compaction that was interrupted by a crash, as Kafka's `LogLoader` does.
 //!
-//! New segments are named `.cleaned` while they are written, and `.swap` when they are valid. So a
-//! `.swap` file replaces all segments in its range, unless there is a `.cleaned` file before it:
-//! then not all files were renamed.
+//! New segments are named `.cleaned` while they are written, and `.swap` once they are valid. A `.swap` file therefore
+//! replaces all segments in its range, unless a `.cleaned` file precedes it, which means that not all files were
+//! renamed.
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ use crate::window::Window;
 const SUFFIXES: [&str; 5] =
     [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX];
 
-/// Returns the steps that put completed segments in place, and makes `entries` what the directory
-/// will have after them. The path of an entry is that of its file until then.
+/// Returns the steps that swap in completed segments, and updates `entries` to the directory's contents after those
+/// steps. Each entry keeps its file's current path.
 pub(super) fn finish_swaps<S: Storage>(
     home: &Home<S>,
     entries: &mut Vec<DirEntry>,
@@ -41,7 +41,8 @@ pub(super) fn finish_swaps<S: Storage>(
         cleaned_from.is_some_and(|from| offset_of(entry, SWAP_SUFFIX) >= Some(from))
     });
     let mut steps: Vec<_> = invalid.into_iter().map(|entry| Step::Remove(entry.path)).collect();
-    // These would count as valid without the `.cleaned` files, which are removed next.
+    // Sync the removals: without the `.cleaned` files, which are removed next, these `.swap` files would be considered
+    // valid.
     steps.push(Step::SyncNames);
     let mut replaced = None;
     for entry in &valid {
@@ -57,7 +58,7 @@ pub(super) fn finish_swaps<S: Storage>(
         steps.extend(gone.then(|| Step::Remove(entry.path.clone())));
         !gone
     });
-    // The replaced segments must be gone durably before the new ones get their names.
+    // The replaced segments must be durably deleted before the new ones are renamed.
     steps.push(Step::SyncNames);
     for mut entry in valid {
         entry.name.truncate(entry.name.len() - SWAP_SUFFIX.len());
@@ -69,7 +70,7 @@ pub(super) fn finish_swaps<S: Storage>(
     Ok(steps)
 }
 
-/// The offset in the name of a segment's file that has this suffix after its own.
+/// The offset in the name of a segment file that has `suffix` appended to its usual suffix.
 fn offset_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
     let name = entry.name.strip_suffix(suffix).filter(|_| !entry.is_dir)?;
     SUFFIXES.iter().find_map(|kind| offset_in_name(name, kind))

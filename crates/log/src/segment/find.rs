@@ -1,5 +1,4 @@
-//! Finds batches in a segment: an index gives a position to start from, and the headers from there
-//! on are read.
+//! Finds batches in a segment: an index lookup gives a start position, and headers are scanned from there.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use crate::walk::{Boundary, HeaderWalk, Placed};
 use crate::window::Window;
 
 impl<F: StorageFile> Segment<F> {
-    /// The first batch whose last offset is `target` or more.
+    /// The first batch whose last offset is at least `target`.
     pub(crate) fn locate<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -32,8 +31,7 @@ impl<F: StorageFile> Segment<F> {
         )
     }
 
-    /// The last start of a batch at or before `limit` bytes into the file; `None` if that is not
-    /// after `start`.
+    /// The last batch boundary at or before file position `limit`; `None` if that is not after `start`.
     pub(crate) fn boundary<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -99,7 +97,7 @@ impl<F: StorageFile> Segment<F> {
         HeaderWalk::new(self.file(home)?, self.base, position, self.size, window).next()
     }
 
-    /// The first batch that may have a timestamp of `target` or more and ends at or after `from`.
+    /// The first batch that may have a timestamp of at least `target` and ends at or after `from`.
     pub(crate) fn locate_timestamp<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -123,7 +121,7 @@ impl<F: StorageFile> Segment<F> {
         )
     }
 
-    /// Position of the last index entry for which `holds` is true.
+    /// The position of the last index entry that satisfies `predicate`.
     pub(crate) fn hint<S: Storage>(
         &mut self,
         home: &Home<S>,
@@ -133,7 +131,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(entry.map_or(0, |entry| u64::from(entry.position)).min(self.size))
     }
 
-    // Searches from the position in an index; if that is wrong, from the first batch.
+    // Scans from the position given by the index, and falls back to the first batch if that position is wrong.
     fn search<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,

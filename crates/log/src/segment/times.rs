@@ -1,9 +1,9 @@
-//! Timestamps of a segment: the largest one, and that of the first batch.
+//! A segment's timestamps: the largest one, and that of the first batch.
 //!
-//! They come from the time index, which was built from the headers of batches. Earlier versions
-//! took over the maximum timestamp that clients had put there, and some clients leave it at 0 or
-//! -1; then the index says that recent records are old. So an index from an earlier process is
-//! verified before a decision is based on it that does not match the time of the last write.
+//! They come from the time index, which is built from batch headers. Earlier versions trusted the maximum timestamp
+//! that the client put in the header, but some clients leave it at 0 or `-1`, which makes recent records look old. An
+//! index written by an earlier process is therefore verified before it is used for a decision that is inconsistent with
+//! the file's modification time.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::window::Window;
 /// Records are usually written soon after their timestamp. Smaller differences do not justify
 /// reading a large segment.
 const WRITTEN_WITHIN_MS: i64 = 60_000;
-/// Records may have timestamps in the future, but rarely that far.
+/// Records may have timestamps in the future, but rarely by more than this.
 const AHEAD_MAX_MS: i64 = 24 * 3600 * 1000;
 /// Segments up to this size are always verified, because that is quick.
 const SMALL: u64 = 4 << 20;
@@ -45,8 +45,8 @@ impl<F: StorageFile> Segment<F> {
         Self { times_proven: true, ..self }
     }
 
-    /// Largest timestamp in the segment and the last offset of its batch. It is certain whether
-    /// that is `since` or later; in large segments within a minute.
+    /// The largest timestamp in the segment and the last offset of its batch. The time index is verified if needed, so
+    /// that comparing the result with `since` is reliable (to within a minute for large segments).
     pub(crate) fn newest<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -59,7 +59,7 @@ impl<F: StorageFile> Segment<F> {
         }
         let (known, written) = (known.unwrap_or_default().timestamp.0, self.modified.as_millis());
         let close = if self.size <= SMALL { 0 } else { WRITTEN_WITHIN_MS };
-        // Some storages do not know the time of the last write.
+        // Some `Storage` implementations have no modification time.
         let later = since.0 <= written || written <= 0;
         let missing = known.saturating_add(close) < since.0 && later;
         if missing || written.saturating_add(AHEAD_MAX_MS) < known {
@@ -68,8 +68,7 @@ impl<F: StorageFile> Segment<F> {
         self.max_timestamp(home)
     }
 
-    /// As [`Segment::newest`], before a search for a timestamp: also verifies the time index of a
-    /// small segment.
+    /// Like [`Segment::newest`], for a timestamp search: also verifies the time index of a small segment.
     pub(crate) fn newest_to_search<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -84,8 +83,8 @@ impl<F: StorageFile> Segment<F> {
         self.max_timestamp(home)
     }
 
-    /// The timestamp for retention: the largest one, or the time of the last write if no record has
-    /// any (Kafka's `largestTimestamp`). For `since` see [`Segment::newest`].
+    /// The timestamp for retention: the largest one, or the modification time if no record has a timestamp (Kafka's
+    /// `largestTimestamp`). For `since`, see [`Segment::newest`].
     pub(crate) fn age_mark<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -134,8 +133,8 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Reads the headers of all batches, and the records where a header must be wrong. If there are
-    /// such headers, the time index is rebuilt.
+    /// Verifies the time index: reads all batch headers, and the records of batches with an implausible header
+    /// timestamp. Rebuilds the index if any header was wrong.
     fn prove_times<S: Storage<File = F>>(
         &mut self,
         home: &Home<S>,
@@ -150,7 +149,7 @@ impl<F: StorageFile> Segment<F> {
             let placed = match walk.next() {
                 Ok(Some(placed)) => placed,
                 Err(ReadError::Disk(error)) => return Err(error),
-                // Damage is reported by other functions.
+                // Corruption is reported elsewhere.
                 Ok(None) | Err(_) => break,
             };
             let header = with_true_time(&*file, base, &placed)?;

@@ -2,7 +2,7 @@
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "the one door of the core to the disk"
+    reason = "the only place where the core accesses the file system"
 )]
 
 use std::collections::VecDeque;
@@ -22,8 +22,7 @@ use super::{
     DirEntry, DiskSpace, IndexFile, Shortage, Storage, StorageFile, fill_with_noise, if_exists,
 };
 
-/// Files of the operating system. Clones share the mapped index files and the files that are kept
-/// open for reads.
+/// The operating system's file system. Clones share the cache of mapped index files and of files kept open for reads.
 #[derive(Clone, Debug, Default)]
 pub struct FsStorage {
     indexes: Arc<Mutex<OpenIndexes>>,
@@ -32,25 +31,27 @@ pub struct FsStorage {
 
 type OpenIndexes = VecDeque<(PathBuf, Arc<IndexFile>)>;
 
-/// A file that was read and is kept open.
+/// A file that is kept open after a read.
 #[derive(Debug)]
 struct ReadFile {
     path: PathBuf,
     _open: Arc<File>,
 }
 
-/// Number of index files that stay mapped; the ones opened last.
+/// Number of most recently opened index files that stay mapped.
 const INDEXES_KEPT: usize = 1024;
-const _: () = assert!(INDEXES_KEPT < ottla_sys::MappedFile::MOST, "as many may be mapped");
+const _: () = assert!(
+    INDEXES_KEPT < ottla_sys::MappedFile::MOST,
+    "the index cache must stay below the limit on mapped files"
+);
 
-/// Number of files of closed segments that stay open; the ones opened last.
+/// Number of most recently opened closed-segment files that stay open.
 const READ_FILES_KEPT: usize = 64;
 
-/// Additional duration of each sync in nanoseconds, for all storages of the process.
+/// Extra delay for each sync, in nanoseconds; applies to the entire process.
 static SYNC_DELAY: AtomicU64 = AtomicU64::new(0);
 
-/// Makes each sync of this process slower by `by`, which simulates a slow disk in tests of real
-/// nodes.
+/// Delays each sync in this process by `by`, to simulate a slow disk in tests with real nodes.
 pub fn delay_syncs(by: Duration) {
     SYNC_DELAY.store(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
 }
@@ -70,8 +71,7 @@ impl FsStorage {
         self.indexes.lock().retain(|(kept, _)| !is_within(kept, path));
     }
 
-    /// Runs a call that needs a file descriptor. If there is none, the files that are only kept open
-    /// for reads are closed, and the call is repeated.
+    /// Runs a call that needs a file descriptor. If none is available, closes the files cached for reads and retries.
     fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => {
@@ -83,15 +83,15 @@ impl FsStorage {
     }
 }
 
-/// As [`Path::starts_with`] for paths that were joined from the same parts, without parsing them.
+/// Like [`Path::starts_with`], without parsing, for paths that were joined from the same components.
 fn is_within(path: &Path, parent: &Path) -> bool {
     let rest =
         path.as_os_str().as_encoded_bytes().strip_prefix(parent.as_os_str().as_encoded_bytes());
     matches!(rest, Some([] | [b'/', ..]))
 }
 
-/// Whether a file has metadata records, which include SCRAM credentials and the passwords among dynamic configs. Other
-/// users get no access to it, whatever the umask.
+/// Whether a file contains metadata records, which include SCRAM credentials and passwords in dynamic configs. Other
+/// users get no access to it, regardless of the umask.
 fn holds_secrets(path: &Path) -> bool {
     let starts = |path: &Path, prefix: &str| {
         path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
@@ -283,7 +283,7 @@ mod tests {
         let all: Vec<Weak<IndexFile>> = (0..=INDEXES_KEPT).map(|_| open()).collect();
         let kept: Vec<bool> = all.iter().map(|index| index.upgrade().is_some()).collect();
         assert_eq!(kept.iter().filter(|kept| **kept).count(), INDEXES_KEPT);
-        assert_eq!(kept.first(), Some(&false), "the first one goes first");
+        assert_eq!(kept.first(), Some(&false), "the oldest entry is evicted first");
         drop(storage);
         assert!(all.iter().all(|index| index.upgrade().is_none()));
     }
@@ -314,7 +314,7 @@ mod tests {
         storage.remove_dir_all(&dir).unwrap();
         assert!(removed.upgrade().is_none() && other.upgrade().is_some());
         let all: Vec<_> = (0..READ_FILES_KEPT).map(|_| read(&path)).collect();
-        assert!(other.upgrade().is_none(), "the first one goes first");
+        assert!(other.upgrade().is_none(), "the oldest entry is evicted first");
         assert!(all.iter().all(|file| file.upgrade().is_some()));
         storage.remove_file(&path).unwrap();
         assert!(all.iter().all(|file| file.upgrade().is_none()));

@@ -1,9 +1,9 @@
-//! An index file for searches: mapped into memory, or read.
+//! An index file opened for lookups: memory-mapped, or read into memory.
 
 use ottla_sys::MappedFile;
 
-/// The content of an index file at the time when it was opened. If the file was truncated since,
-/// parts of it may be zeros, so entries are only hints.
+/// The contents of an index file when it was opened. If the file has been truncated since, parts may read as zeros, so
+/// entries are only hints.
 #[derive(Debug)]
 pub struct IndexFile(Content);
 
@@ -14,12 +14,12 @@ enum Content {
 }
 
 impl IndexFile {
-    /// A mapped file.
+    /// Wraps a memory-mapped file.
     pub fn mapped(file: MappedFile) -> Self {
         Self(Content::Mapped(file))
     }
 
-    /// The content of a file.
+    /// Wraps contents that were read into memory.
     pub fn read(content: Vec<u8>) -> Self {
         Self(Content::Read(content))
     }

@@ -1,8 +1,7 @@
-//! Access to the disk.
+//! Disk access.
 //!
-//! This crate opens, writes and renames files only through [`Storage`], so tests can use a
-//! simulated disk (`SimStorage`, with the feature `test-support`) that loses unsynced data, runs
-//! full, fails and rots.
+//! This crate opens, writes and renames files only through [`Storage`], so tests can use a simulated disk
+//! (`SimStorage`, with the `test-support` feature) that loses unsynced data, fills up, fails and suffers bit rot.
 
 mod fs;
 mod index_file;
@@ -24,10 +23,10 @@ pub use shortage::Shortage;
 #[cfg(feature = "test-support")]
 pub use sim::{CrashMode, Fault, Operation, Rot, SimFile, SimStorage, Site};
 
-/// The result of a call for a file or directory; `None` if it does not exist.
+/// Maps a "not found" error to `None`.
 ///
 /// # Errors
-/// All others.
+/// Any other error is passed through.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -35,7 +34,7 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// The result of a call; `None` if it failed because of a [`Shortage`].
+/// Maps a [`Shortage`] error to `None`.
 pub(crate) fn unless_shortage<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if Shortage::of(&error).is_some() => Ok(None),
@@ -43,16 +42,15 @@ pub(crate) fn unless_shortage<T>(result: io::Result<T>) -> io::Result<Option<T>>
     }
 }
 
-/// Storage of logs.
+/// The file system that logs are stored on.
 ///
 /// The log relies only on these guarantees:
 /// 1. bytes and lengths covered by a completed [`StorageFile::sync`] survive a crash;
-/// 2. names covered by a completed [`Storage::sync_dir`] survive a crash, and a rename is seen
-///    whole or not at all;
-/// 3. other writes may survive, vanish, or survive in part;
-/// 4. a failed sync leaves the data that it covers in an unknown state, and is never repeated;
+/// 2. directory entries covered by a completed [`Storage::sync_dir`] survive a crash, and a rename is atomic;
+/// 3. other writes may survive, be lost, or survive in part;
+/// 4. a failed sync leaves the data that it covers in an unknown state, and is never retried;
 /// 5. within one process, reads return what was written;
-/// 6. a call that fails with a [`Shortage`] leaves existing data intact, and may be repeated.
+/// 6. a call that fails with a [`Shortage`] leaves existing data intact, and may be retried.
 pub trait Storage: Debug + Send + Sync + 'static {
     /// An open file.
     type File: StorageFile;
@@ -68,17 +66,17 @@ pub trait Storage: Debug + Send + Sync + 'static {
     }
     /// Creates a file, or truncates an existing one.
     fn create(&self, path: &Path) -> io::Result<Self::File>;
-    /// Creates a directory; it may exist already.
+    /// Creates a directory; succeeds if it already exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists a directory, in no particular order. Symbolic links are followed.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Renames a file or directory, replacing a file that exists.
+    /// Renames a file or directory, replacing any existing file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with its content.
+    /// Removes a directory and its contents.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Locks a file exclusively, creating it if necessary; `None` if another process has locked it.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>>;
@@ -89,7 +87,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
         Ok(None)
     }
 
-    /// The target of a symbolic link; `None` if the path is something else.
+    /// The target of a symbolic link; `None` if the path is not a link.
     fn link_target(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let _ = path;
         Ok(None)
@@ -109,16 +107,16 @@ pub trait Storage: Debug + Send + Sync + 'static {
         Ok(Some(content))
     }
 
-    /// Opens an index file for a search. The caller does not keep it, so a storage may cache it, up
-    /// to a limit of its own; this implementation reads it each time.
+    /// Opens an index file for a lookup. The caller does not keep it, so an implementation may hold it in a bounded
+    /// cache; the default implementation reads it each time.
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {
         let content = self.read_small(path)?.ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::new(IndexFile::read(content)))
     }
 
-    /// Offers a file that was opened for a read; it is likely to be read again. If opening files is
-    /// expensive, a storage may keep it open for a while, up to a limit of its own, until the file
-    /// is renamed or removed. This implementation does not.
+    /// Hints that a file that was opened for a read is likely to be read again. If opening files is expensive, an
+    /// implementation may hold it in a bounded cache until the file is renamed or removed. The default implementation
+    /// does nothing.
     fn keep_for_reads(&self, path: &Path, file: &Arc<Self::File>) {
         let _ = (path, file);
     }
@@ -143,9 +141,9 @@ pub trait Storage: Debug + Send + Sync + 'static {
     }
 }
 
-/// As [`Storage::sync_dir`], but a failed sync is never reported as a [`Shortage`]: the state of the
-/// names is unknown afterwards, whatever the cause. Only opening the directory can run out of file
-/// descriptors, and then nothing was synced.
+/// Like [`Storage::sync_dir`], but a failed sync is never reported as a [`Shortage`]: whatever the cause, the state of
+/// the directory entries is then unknown. Only opening the directory can run out of file descriptors, and in that case
+/// nothing was synced.
 #[track_caller]
 pub(crate) fn sync_names<S: Storage + ?Sized>(storage: &S, path: &Path) -> io::Result<()> {
     storage.sync_dir(path).map_err(|error| match Shortage::of(&error) {
@@ -154,8 +152,7 @@ pub(crate) fn sync_names<S: Storage + ?Sized>(storage: &S, path: &Path) -> io::R
     })
 }
 
-/// As [`StorageFile::sync`], but a failure is never reported as a [`Shortage`], because it must not
-/// be retried.
+/// Like [`StorageFile::sync`], but a failure is never reported as a [`Shortage`], because it must not be retried.
 #[track_caller]
 pub(crate) fn sync_file<F: StorageFile>(file: &F) -> io::Result<()> {
     file.sync().map_err(|error| match Shortage::of(&error) {
@@ -164,14 +161,14 @@ pub(crate) fn sync_file<F: StorageFile>(file: &F) -> io::Result<()> {
     })
 }
 
-// Largest checkpoint or snapshot; a million producers take 46 MB.
+// Maximum size of a checkpoint or snapshot; a million producers take 46 MB.
 const SMALL_FILE_MAX: usize = 256 << 20;
 
 /// An open file; its methods may be called from several threads.
 pub trait StorageFile: Debug + Send + Sync + 'static {
     /// Reads at a position; returns fewer bytes than requested only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
-    /// Writes all parts in order, from a position on.
+    /// Writes all parts in order, starting at `position`.
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
@@ -186,18 +183,18 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         self.len().map(|len| len == 0)
     }
-    /// Sets the time of the last write, if the storage has one. It need not be durable.
+    /// Sets the modification time, if the storage has one. It need not be durable.
     fn set_modified(&self, _: WallTime) -> io::Result<()> {
         Ok(())
     }
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
-    /// The operating system's file, to send ranges of it without a copy; `None` if there is none.
-    #[expect(clippy::disallowed_types, reason = "the caller sends ranges of this very file")]
+    /// The underlying OS file, for zero-copy sends; `None` if there is none.
+    #[expect(clippy::disallowed_types, reason = "the caller sends ranges of this file directly")]
     fn lend(this: &Arc<Self>) -> Option<Arc<std::fs::File>>;
 }
 
-/// Extends a file with bytes that a compressing file system cannot shrink.
+/// Extends a file with incompressible bytes, so that they occupy space even on a compressing file system.
 fn fill_with_noise<F: StorageFile + ?Sized>(file: &F, len: u64) -> io::Result<()> {
     const CHUNK: u64 = 64 << 10;
     let mut position = file.len()?;
@@ -216,7 +213,7 @@ fn fill_with_noise<F: StorageFile + ?Sized>(file: &F, len: u64) -> io::Result<()
 /// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// Last part of the path.
+    /// The last component of the path.
     pub name: String,
     /// The full path.
     pub path: PathBuf,
@@ -224,7 +221,7 @@ pub struct DirEntry {
     pub is_dir: bool,
     /// Length in bytes.
     pub len: u64,
-    /// Time of the last write.
+    /// The modification time.
     pub modified: WallTime,
 }
 

@@ -1,4 +1,4 @@
-//! Errors that mean an exhausted resource, not a failed disk.
+//! Errors that indicate an exhausted resource rather than a failed disk.
 
 use std::error::Error;
 use std::{fmt, io};
@@ -20,7 +20,7 @@ const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
 impl Shortage {
-    /// The shortage that caused an error, judged by the first [`io::Error`] among its sources.
+    /// The shortage that caused an error, based on the first [`io::Error`] in its source chain.
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut causes = std::iter::successors(Some(error), |error| (*error).source());
         let error = causes.find_map(|cause| cause.downcast_ref::<io::Error>())?;

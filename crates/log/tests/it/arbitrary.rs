@@ -1,5 +1,5 @@
-//! Directories of arbitrary files are opened or refused, without a panic or much memory.
-#![allow(clippy::indexing_slicing, reason = "test code: a panic is how it fails")]
+//! A directory of arbitrary files is either opened or rejected, without panicking or using much memory.
+#![allow(clippy::indexing_slicing, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const SUFFIXES: [&str; 14] = [
     ".log.swap.swap",
 ];
 
-/// Name of a segment's file, of another known file, or any name.
+/// The name of a segment file or another known file, or an arbitrary name.
 fn name() -> impl Strategy<Value = String> {
     let segment = (0..40_u64, 0..SUFFIXES.len())
         .prop_map(|(offset, suffix)| format!("{offset:020}{}", SUFFIXES[suffix]));
@@ -36,7 +36,8 @@ fn name() -> impl Strategy<Value = String> {
     prop_oneof![8 => segment, 1 => known.prop_map(str::to_owned), 1 => "[a-z0-9][a-z0-9.-]{0,30}"]
 }
 
-/// Batches with some changed bytes, a length beyond the end of the file, text, or any bytes.
+/// A mix of batches, a header whose length exceeds the file, checkpoint text and arbitrary bytes, with a few bytes
+/// overwritten.
 fn content() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => (0..40_u8, 1..4_usize).prop_map(|(offset, records)| {
@@ -61,7 +62,7 @@ fn content() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-/// Opens the directory and uses it like a broker.
+/// Opens the directory, then reads and appends as a broker would.
 fn use_it(storage: Arc<SimStorage>, clean: bool, accept_damage: bool, [point, start]: [u64; 2]) {
     let info = OpenInfo {
         partition: partition(),
@@ -90,11 +91,10 @@ fn use_it(storage: Arc<SimStorage>, clean: bool, accept_damage: bool, [point, st
 
 fn appends(log: &mut PartitionLog<SimStorage>, end: Offset) {
     let prepared = client(log, &["after"]);
-    // A clean start trusts the end that the clean shutdown recorded; only the first append checks
-    // it.
+    // After a clean shutdown the recorded log end offset is trusted; only the first append checks it.
     if let Ok(info) = log.append(&prepared, LeaderEpoch(1000), at(2)) {
         assert_eq!(info.base_offset, end);
-        log.flush().expect("a disk that works");
+        log.flush().expect("no disk fault is injected");
     }
 }
 

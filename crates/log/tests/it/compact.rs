@@ -1,4 +1,4 @@
-//! Cases of compaction: the script of a log, and its content afterwards.
+//! Compaction test cases: a script that builds a log, and the expected content afterwards.
 
 use std::sync::Arc;
 
@@ -13,8 +13,7 @@ fn check(script: &str, expected: &str) {
     let mut told = Told::new(settings());
     told.tell(script);
     assert_eq!(told.dump(), lines(expected), "{script}");
-    // The result must be the same after a restart, with every codec, and with any size of groups
-    // and buffers.
+    // The result must be the same with every codec and after a restart.
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let mut other = Told::new(settings());
         other.codec = codec;
@@ -131,7 +130,7 @@ fn tombstones_get_a_horizon_and_go_behind_it() {
            4..4 x=1
          segment 5",
     );
-    // Nothing is dirty, so nothing changes until something is.
+    // Nothing is dirty, so this pass changes nothing.
     check(
         &format!("{script}\ncompact 5000"),
         "segment 0
@@ -238,7 +237,7 @@ fn aborted_records_go_at_once_and_their_markers_later() {
          aborted 1
          segment 7",
     );
-    // This pass removes the data, so that the next one finds markers without any.
+    // This pass removes the transactions' records, so the next pass finds their markers without data.
     let script = format!("{script}\n#1 y=1\n#2 c=3\nroll\ncompact 2000\nz=1\nroll");
     check(
         &format!("{script}\ncompact 2100"),
@@ -328,13 +327,13 @@ fn segments_are_merged_up_to_their_size() {
     assert_eq!(told.dump(), lines(expected));
     assert_eq!(told.log.segment_count(), 3);
     let kept: Vec<_> = crate::common::records(&mut told.log).iter().map(|r| r.offset.0).collect();
-    assert_eq!(kept, [1, 2, 3, 4, 5], "reads go over gaps");
-    let stats = told.stats.last().expect("a pass");
+    assert_eq!(kept, [1, 2, 3, 4, 5], "reads skip offset gaps");
+    let stats = told.stats.last().expect("a pass has run");
     assert_eq!((stats.read_records, stats.written_records, stats.indexed_records), (5, 4, 5));
     let none = names(&told.storage)
         .into_iter()
         .find(|name| [".cleaned", ".swap", ".deleted"].iter().any(|suffix| name.ends_with(suffix)));
-    assert_eq!(none, None, "nothing is left over");
+    assert_eq!(none, None, "no temporary files remain");
 }
 
 #[test]
@@ -354,11 +353,15 @@ fn a_pass_ends_when_the_log_is_changed_otherwise() {
         let end = told.log.end_offset();
         let cleanable = told.log.cleanable(None, end, at(5)).expect("decides");
         let mut job = told.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
-        assert!(told.log.prepare_compaction(cleanable, at(5)).expect("fine").is_none(), "one only");
+        assert!(
+            told.log.prepare_compaction(cleanable, at(5)).expect("fine").is_none(),
+            "only one compaction job at a time"
+        );
         let mut map = job.offset_map(MapSettings { memory: 2400, load: 0.9, seed: 0 });
         let mut pace = |_| std::ops::ControlFlow::Continue(());
         job.index(&mut map, &mut pace).expect("indexes");
-        let cleaned = job.clean_next(&map, &mut pace).expect("cleans").expect("a group");
+        let cleaned =
+            job.clean_next(&map, &mut pace).expect("cleans").expect("at least one segment group");
         change(&mut told.log);
         assert!(!told.log.is_compacting(), "{what}");
         let got = told.log.complete_compaction(cleaned);
@@ -367,7 +370,7 @@ fn a_pass_ends_when_the_log_is_changed_otherwise() {
         assert!(matches!(got, Err(CompactionError::Aborted) | Ok(None)), "{what}: {got:?}");
         assert!(names(&told.storage).iter().all(|name| !name.ends_with(".cleaned")), "{what}");
         let end = told.log.end_offset();
-        pass(&mut told.log, None, end, 6, 10, &mut Vec::new()).expect("the next one works");
+        pass(&mut told.log, None, end, 6, 10, &mut Vec::new()).expect("the next pass succeeds");
     }
 }
 
@@ -379,10 +382,10 @@ fn what_is_not_on_disk_is_left_alone() {
     let until = |told: &mut Told, high_watermark| {
         told.log.cleanable(None, high_watermark, at(5)).expect("decides").until
     };
-    assert_eq!(until(&mut told, end), Offset(0), "nothing is synced");
+    assert_eq!(until(&mut told, end), Offset(0), "nothing is flushed");
     told.log.flush().expect("flushes");
     assert_eq!(until(&mut told, end), Offset(3));
-    assert_eq!(until(&mut told, Offset(2)), Offset(2), "the high watermark");
+    assert_eq!(until(&mut told, Offset(2)), Offset(2), "limited by the high watermark");
     assert_eq!(until(&mut told, Offset(1)), Offset(0), "whole segments only");
 }
 
@@ -456,8 +459,7 @@ fn gaps_stay_fine_once_a_topic_is_not_compacted_any_more() {
     assert_eq!(segments, 3, "{}", told.dump());
     let deletes = Arc::new(LogConfig { compact: false, ..**told.log.config() });
     let end = told.log.end_offset();
-    // A pass only includes records on disk, so the recovery point written after it is above the
-    // gaps.
+    // A pass only covers flushed records, so the recovery point written after it is above the gaps.
     let (log, _) = reopen(&told.storage, &deletes, false, end.0);
     assert_eq!(log.end_offset(), end);
     let refused = try_open(&told.storage, &deletes, false, 0, false).unwrap_err();

@@ -1,5 +1,5 @@
-//! Power fails at every sync of a compaction, with many states of the disk afterwards: every key
-//! must have its newest value, and there must be no record that was never appended.
+//! Cuts the power at every sync of a compaction and checks many possible disk states. Every key must keep its latest
+//! value, and no record may appear that was never appended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,12 +11,12 @@ use ottla_log::storage::{CrashMode, Fault, SimStorage, StorageFile as _};
 use ottla_log::{LogConfig, Storage};
 use ottla_types::Offset;
 
-/// Number of disk states for each sync and each of two modes; more have found nothing new.
+/// Number of disk states per sync for each of the two seeded crash modes. More seeds have found nothing new.
 const SEEDS: u64 = 24;
 
 type Records = Vec<(u64, String, Option<String>)>;
 
-/// Gives three groups, one of which loses all its records.
+/// Results in three segment groups, one of which loses all its records.
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 300, ..settings() }
 }
@@ -46,7 +46,7 @@ fn told() -> Told {
     told
 }
 
-/// Runs two passes, or as much of them as the power allows.
+/// Runs two cleaner passes; returns `None` if one fails.
 fn compact(told: &mut Told, end: Offset) -> Option<()> {
     for now in [1000, 2000] {
         pass(&mut told.log, None, end, now, 100, &mut Vec::new()).ok()?;
@@ -71,13 +71,16 @@ fn check(found: &SimStorage, before: &Records, end: Offset, context: &str) {
         .unwrap_or_else(|error| panic!("{error}: {context}"));
     assert_eq!(log.end_offset(), end, "{context}");
     let after = data(found);
-    // Readers of committed records must not see aborted ones.
+    // A `read_committed` consumer does not see the aborted records.
     let committed = |records: &Records| {
         let aborted = |&&(offset, ..): &&(u64, String, Option<String>)| !(5..7).contains(&offset);
         records.iter().filter(aborted).cloned().collect::<Vec<_>>()
     };
     assert_eq!(newest(&committed(&after)), newest(&committed(before)), "{context}");
-    assert!(after.iter().all(|record| before.contains(record)), "invented: {context}");
+    assert!(
+        after.iter().all(|record| before.contains(record)),
+        "found a record that was never appended: {context}"
+    );
     let offsets: Vec<_> = after.iter().map(|record| record.0).collect();
     assert!(offsets.is_sorted_by(|a, b| a < b), "{offsets:?}: {context}");
     let left = |name: &String| [".cleaned", ".swap", ".deleted"].iter().any(|s| name.ends_with(s));
@@ -91,7 +94,7 @@ fn check(found: &SimStorage, before: &Records, end: Offset, context: &str) {
     pass(&mut log, None, end, 3000, 100, &mut Vec::new()).expect("compacts after recovery");
     log.flush().expect("flushes");
     let again = found.crash(CrashMode::Nothing);
-    try_open(&again, &shared, false, end.0, false).expect("opens again");
+    try_open(&again, &shared, false, end.0, false).expect("recovers a second time");
     assert_eq!(newest(&committed(&data(&again))), newest(&committed(before)), "{context}");
 }
 
@@ -117,7 +120,7 @@ fn a_crash_in_a_pass_takes_no_value() {
             images += 1;
         }
         if done {
-            assert!(number > 20, "a pass syncs: {number}");
+            assert!(number > 20, "too few syncs: {number}");
             break;
         }
     }
@@ -151,10 +154,10 @@ fn any_call_of_a_pass_may_fail() {
             }
         }
     }
-    assert!(images > 500 && places.len() > 15, "{images} images, {} places", places.len());
+    assert!(images > 500 && places.len() > 15, "{images} images, {} fault sites", places.len());
 }
 
-/// The files after a crash are handled as in Kafka's `LogLoader`.
+/// Files left by a crash are handled as in Kafka's `LogLoader`.
 #[test]
 fn unfinished_swaps_are_finished_or_undone() {
     let check = |left: &[(&str, &str)], expected: &[&str]| {
@@ -163,7 +166,8 @@ fn unfinished_swaps_are_finished_or_undone() {
         told.log.close().expect("closes");
         let path = |name: &str| Path::new(DIR).join(name);
         for (from, to) in left {
-            let content = told.storage.read_small(&path(from)).expect("reads").expect("is there");
+            let content =
+                told.storage.read_small(&path(from)).expect("reads").expect("file exists");
             let file = told.storage.create(&path(to)).expect("creates");
             file.write_at(&[&content], 0).expect("writes");
         }

@@ -1,4 +1,4 @@
-//! Random logs with tombstones and transactions, compacted at random times, compared with a list of
+//! Model test: random logs with tombstones and transactions are compacted at random times and compared with a list of
 //! the appended records.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// Keys, each with or without a value; the producer if this is a transaction.
+    /// Keys, each with a value or as a tombstone. With a producer, the batch is transactional.
     Append {
         keys: Vec<(u8, bool)>,
         producer: Option<u8>,
@@ -21,7 +21,7 @@ enum Op {
         commit: bool,
     },
     Roll,
-    /// Milliseconds since the last pass, and the number of keys that fit into the map.
+    /// Milliseconds since the last pass, and the capacity of the offset map in keys.
     Compact {
         later: u8,
         keys: u8,
@@ -50,7 +50,7 @@ struct Appended {
     /// `None` while its transaction is open, then whether it was committed.
     committed: Option<bool>,
     producer: Option<u8>,
-    /// When a compaction pass could first have read it.
+    /// When a cleaner pass could first have read the record.
     seen: Option<i64>,
 }
 
@@ -107,12 +107,12 @@ impl Model {
         }
     }
 
-    /// Checks that all records were appended at their offsets, and that no newest value is missing.
+    /// Checks that every record in the log was appended at that offset, and that no key's latest value is missing.
     fn check(&self, told: &Told) {
         let found = data(&told.storage);
         assert!(found.is_sorted_by(|a, b| a.0 < b.0), "{found:?}");
         for (offset, key, value) in &found {
-            let appended = self.records.get(offset).expect("was appended");
+            let appended = self.records.get(offset).expect("record was appended");
             assert_eq!((&appended.key, &appended.value), (key, value));
         }
         let offsets: Vec<_> = found.iter().map(|record| record.0).collect();
@@ -121,26 +121,31 @@ impl Model {
             match record.committed {
                 Some(true) => drop(newest.insert(&record.key, (offset, record))),
                 Some(false) => {}
-                None => assert!(offsets.contains(&offset), "undecided {offset} is gone"),
+                None => assert!(
+                    offsets.contains(&offset),
+                    "record {offset} of an open transaction is missing"
+                ),
             }
         }
         for (offset, record) in newest.into_values() {
             let horizon = record.seen.map(|seen| seen + RETENTION_MS);
             let may_go = record.value.is_none() && horizon.is_some_and(|at| at <= self.now);
-            assert!(may_go || offsets.contains(&offset), "{offset} is gone: {record:?}");
+            assert!(may_go || offsets.contains(&offset), "record {offset} is missing: {record:?}");
         }
     }
 
-    /// Checks that each key occurs only once below the end of the last pass, and no aborted record
-    /// does.
+    /// Checks that below `cleaned_to` each key occurs only once and no aborted record remains.
     fn check_compacted(&self, told: &Told, cleaned_to: u64) {
         let mut keys = BTreeMap::new();
         for (offset, key, _) in data(&told.storage) {
             if offset < cleaned_to {
-                let appended = self.records.get(&offset).expect("was appended");
-                assert_eq!(appended.committed, Some(true), "{offset} was aborted");
+                let appended = self.records.get(&offset).expect("record was appended");
+                assert_eq!(appended.committed, Some(true), "aborted record {offset} was retained");
                 let earlier = keys.insert(key, offset);
-                assert_eq!(earlier, None, "twice, at {offset}, of {cleaned_to}");
+                assert_eq!(
+                    earlier, None,
+                    "duplicate key at offset {offset}, cleaned up to {cleaned_to}"
+                );
             }
         }
     }
@@ -179,8 +184,7 @@ proptest! {
                 Op::Recover(seed) => model.recover(&mut told, seed),
             }
         }
-        // At the end, end all transactions and compact everything; a second pass must not change
-        // the result.
+        // Finally, commit all transactions and compact everything. A second pass must not change the result.
         for producer in 1..4 {
             model.end(&mut told, producer, true);
         }

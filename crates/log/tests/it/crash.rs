@@ -1,11 +1,10 @@
-//! Power fails at every step that accesses the disk, or a call fails, with many states of the disk
-//! afterwards. All records that were reported as durable must exist, and none that was never
-//! appended.
+//! Cuts the power or injects an I/O error at every disk access, and checks many possible disk states. Every record that
+//! was reported as durable must survive, and no record may appear that was never appended.
 //!
-//! `cargo xtask crash` tries more states, and prints the seed if one fails.
+//! `cargo xtask crash` tries more states, and prints the seed on failure.
 
-#![allow(clippy::print_stderr, reason = "a long run says how far it is")]
-#![allow(clippy::disallowed_methods, reason = "images are checked on every processor")]
+#![allow(clippy::print_stderr, reason = "a long run reports its progress")]
+#![allow(clippy::disallowed_methods, reason = "images are checked on all CPU cores")]
 
 mod model;
 mod rot;
@@ -22,10 +21,10 @@ use ottla_testkit::{Random, cases, seed};
 use verify::Tally;
 use workload::{Run, Step};
 
-/// Steps of a random workload.
+/// Number of steps in a random workload.
 const STEPS: usize = 40;
 
-/// States of the disk to check for each crash point.
+/// The disk states to check at each crash point.
 fn modes(seed: u64) -> Vec<CrashMode> {
     let mut modes =
         vec![CrashMode::Nothing, CrashMode::Everything, CrashMode::Names, CrashMode::Content];
@@ -40,14 +39,17 @@ fn modes(seed: u64) -> Vec<CrashMode> {
 fn crash_everywhere(steps: &[Step], seed: u64) -> Tally {
     let whole = SimStorage::new();
     let context = Context { seed, point: 0, mode: CrashMode::Everything };
-    Run::new(whole.clone()).play(steps).expect("runs to its end with power");
+    Run::new(whole.clone()).play(steps).expect("the workload completes without a power cut");
     drop(context);
     let mut tally = Tally::default();
     for point in 1..=whole.steps() {
         let disk = SimStorage::new();
         disk.lose_power_at_step(point);
         let mut run = Run::new(disk.clone());
-        assert!(run.play(steps).is_none(), "the power goes at step {point}");
+        assert!(
+            run.play(steps).is_none(),
+            "the power cut at step {point} must interrupt the workload"
+        );
         let scattered = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
         for mode in modes(scattered) {
             let context = Context { seed, point, mode };
@@ -58,7 +60,7 @@ fn crash_everywhere(steps: &[Step], seed: u64) -> Tally {
     tally
 }
 
-/// Prints on a failure which crash was being checked, and how to repeat it.
+/// On a panic, prints which crash was being checked and how to reproduce it.
 struct Context {
     seed: u64,
     point: usize,
@@ -69,14 +71,14 @@ impl Drop for Context {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { seed, point, mode } = self;
-            eprintln!("power lost at step {point}, found as {mode:?}");
-            eprintln!("again: cargo xtask crash --images 1 --seed {seed}");
+            eprintln!("power lost at step {point}, crash mode {mode:?}");
+            eprintln!("to reproduce: cargo xtask crash --images 1 --seed {seed}");
         }
     }
 }
 
-/// Lets every call of a workload fail once, with a full disk or a device error. Then the process
-/// ends, and in some cases the power fails too.
+/// Fails each I/O call of a workload in turn, with a full disk or a device error. The process then exits, and in some
+/// cases the power fails too.
 fn fail_everywhere(steps: &[Step], full: bool) -> (Tally, BTreeSet<Site>) {
     let (mut tally, mut failed) = (Tally::default(), BTreeSet::new());
     for call in 1.. {
@@ -100,7 +102,7 @@ fn fail_everywhere(steps: &[Step], full: bool) -> (Tally, BTreeSet<Site>) {
     (tally, failed)
 }
 
-/// Prints on a failure which call had failed.
+/// On a panic, prints which I/O call had the injected fault.
 struct Place {
     site: Site,
     call: usize,
@@ -111,7 +113,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { site, call, mode } = self;
-            eprintln!("call {call} had failed, {site:?}, found as {mode:?}");
+            eprintln!("fault injected at call {call}, {site:?}, crash mode {mode:?}");
         }
     }
 }
@@ -120,15 +122,19 @@ impl Drop for Place {
 fn every_call_of_the_script_may_fail() {
     for full in [false, true] {
         let (tally, failed) = fail_everywhere(&workload::script(), full);
-        eprintln!("{} places failed, {tally:?}", failed.len());
-        assert!(tally.images > 1000 && failed.len() > 40, "{} places, {tally:?}", failed.len());
+        eprintln!("{} fault sites, {tally:?}", failed.len());
+        assert!(
+            tally.images > 1000 && failed.len() > 40,
+            "{} fault sites, {tally:?}",
+            failed.len()
+        );
     }
 }
 
 #[test]
 fn power_may_go_at_every_step_of_the_script() {
     let tally = crash_everywhere(&workload::script(), 0);
-    assert!(tally.images > 5000, "only {tally:?}");
+    assert!(tally.images > 5000, "too few images: {tally:?}");
 }
 
 #[test]
@@ -140,7 +146,7 @@ fn power_may_go_at_every_step_of_random_workloads() {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         let steps = workload::draw(&mut Random::new(seed), STEPS);
         let tally = crash_everywhere(&steps, seed);
-        let mut total = total.lock().expect("no check failed");
+        let mut total = total.lock().expect("no worker panicked");
         let before = total.images;
         total.add(tally);
         if before / REPORTED < total.images / REPORTED {
@@ -155,7 +161,7 @@ fn power_may_go_at_every_step_of_random_workloads() {
             scope.spawn(work);
         }
     });
-    let total = total.into_inner().expect("no check failed");
+    let total = total.into_inner().expect("no worker panicked");
     eprintln!("{total:?}");
     assert!(wanted < 100_000 || total.has_everything(), "{total:?}");
 }

@@ -1,5 +1,5 @@
-//! Creating and opening a log destroys nothing, and a job never writes to the successor of its log.
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+//! Creating or opening a log destroys no data, and a job never writes to a log that has replaced its own.
+#![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "the test damages files itself"
+    reason = "the test corrupts files directly"
 )]
 
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ const NOW: WallTime = WallTime::from_millis(10_000);
 const RECORDS: u64 = 3_000;
 
 fn partition() -> TopicPartition {
-    TopicPartition::parse("t-0").expect("a partition")
+    TopicPartition::parse("t-0").expect("valid partition name")
 }
 
 fn config() -> Arc<LogConfig> {
@@ -27,7 +27,7 @@ fn config() -> Arc<LogConfig> {
     Arc::new(LogConfig { retention: None, ..indexed })
 }
 
-/// A closed log with several segments, whose indexes are larger than a page.
+/// Writes and closes a log with several segments, whose indexes are larger than a page.
 fn filled(folder: &Folder) {
     let storage = Arc::new(FsStorage::default());
     let created =
@@ -66,14 +66,17 @@ fn everything_is_found(log: &mut PartitionLog<FsStorage>) {
         let batch = Batches::new(bytes).next().expect("one").expect("whole");
         assert_eq!(batch.header().base_offset, Offset(number));
         let millis = i64::try_from(number).expect("small");
-        let found = log.offset_for_timestamp(Timestamp(millis)).expect("reads").expect("is there");
+        let found = log
+            .offset_for_timestamp(Timestamp(millis))
+            .expect("reads")
+            .expect("timestamp is found");
         assert_eq!(found.offset, Offset(number));
     }
 }
 
 fn indexes(folder: &Folder) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder.path().join("t-0")).expect("lists");
-    let paths = entries.map(|entry| entry.expect("an entry").path());
+    let paths = entries.map(|entry| entry.expect("directory entry").path());
     paths.filter(|path| path.to_string_lossy().ends_with("index")).collect()
 }
 
@@ -83,7 +86,7 @@ fn a_spoiled_index_costs_time_and_nothing_else() {
     let spoils: [Spoil; 4] = [
         |file, _| file.set_len(0).expect("cuts"),
         |file, len| file.set_len(len / 3).expect("cuts"),
-        |file, len| file.set_len(0).and_then(|()| file.set_len(len)).expect("fills with zeros"),
+        |file, len| file.set_len(0).and_then(|()| file.set_len(len)).expect("zeroes the file"),
         |file, len| {
             let bytes: Vec<u8> =
                 (0..=250).cycle().step_by(37).zip(0..len).map(|(byte, _)| byte).collect();
@@ -91,7 +94,7 @@ fn a_spoiled_index_costs_time_and_nothing_else() {
         },
     ];
     for spoil in spoils {
-        let folder = Folder::new("cut-indexes").expect("a folder");
+        let folder = Folder::new("cut-indexes").expect("temporary directory");
         filled(&folder);
         let mut log = open(&folder);
         assert!(log.segment_count() > 3);

@@ -1,5 +1,5 @@
 //! A log directory on the real file system: lock, `meta.properties`, checkpoints, names.
-#![allow(clippy::disallowed_methods, reason = "a test looks at the files itself")]
+#![allow(clippy::disallowed_methods, reason = "the test inspects files directly")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl Drop for Scratch {
 }
 
 fn partition(name: &str) -> TopicPartition {
-    TopicPartition::parse(name).expect("a partition")
+    TopicPartition::parse(name).expect("valid partition name")
 }
 
 #[test]
@@ -74,7 +74,11 @@ fn identity_and_checkpoints_come_back() {
     assert!(directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap().is_empty());
     let mark = directory.take_clean_mark().unwrap().unwrap();
     assert_eq!(mark.broker_epoch, Some(BrokerEpoch(9)));
-    assert_eq!(directory.take_clean_mark().unwrap(), None, "it counts once");
+    assert_eq!(
+        directory.take_clean_mark().unwrap(),
+        None,
+        "the clean-shutdown marker is consumed once"
+    );
     std::fs::write(scratch.0.join("replication-offset-checkpoint"), "0\n2\na 0 1\n").unwrap();
     let error = directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap_err();
     assert!(matches!(error, DirectoryError::Malformed { .. }));
@@ -114,7 +118,7 @@ fn partitions_are_told_apart_by_their_names() {
     assert!(stray.is_dir());
     std::fs::create_dir(&at).unwrap();
     let second = directory.set_stray(&partition("a-0"), &at, Uuid([1; 16])).unwrap();
-    assert!(second.is_dir() && stray.is_dir(), "none takes the place of another");
+    assert!(second.is_dir() && stray.is_dir(), "a stray directory never replaces another");
 }
 
 #[test]
@@ -140,7 +144,9 @@ fn a_log_lives_in_real_files_and_lends_them() {
     let prepared = config.prepare(builder.build().unwrap(), AppendOrigin::Client, now).unwrap();
     log.append(&prepared, LeaderEpoch(1), now).unwrap();
     let slice = log.read(Offset(5), 1 << 20, Offset(6), true).unwrap();
-    let Some(ottla_codec::Part::File(range)) = slice.records else { panic!("not a file") };
+    let Some(ottla_codec::Part::File(range)) = slice.records else {
+        panic!("expected a file range")
+    };
     assert_eq!((range.position, range.len), (0, prepared.size()));
     log.close().unwrap();
     drop(log);
@@ -173,7 +179,7 @@ fn a_log_lives_in_real_files_and_lends_them() {
 fn listing(path: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(path).expect("lists");
     let mut names: Vec<_> = entries
-        .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
+        .map(|entry| entry.expect("directory entry").file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
     names

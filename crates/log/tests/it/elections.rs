@@ -1,10 +1,9 @@
-//! Three replicas whose leaders are elected at random from the ISR, with deletions of records and
-//! disks that lose unsynced data. When all have caught up, they must have the same batches,
-//! including all committed ones.
+//! Three replicas with leaders elected at random from the ISR, record deletions, and disks that lose unsynced data.
+//! Once all replicas have caught up, they must have the same batches, including every committed batch.
 //!
-//! The follower is as simple as possible: it only knows the leader's responses to Fetch.
+//! The follower is as simple as possible: it acts only on the leader's Fetch responses.
 
-#![allow(clippy::indexing_slicing, reason = "three replicas, by their numbers")]
+#![allow(clippy::indexing_slicing, reason = "replicas are indexed by number")]
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -74,8 +73,7 @@ impl Replica {
     }
 
     fn truncate(&mut self, to: Offset) {
-        // Lower the recovery point first: otherwise an incomplete write after a power cut would
-        // count as damage.
+        // Lower the recovery point first: otherwise a torn write after a power cut would be treated as corruption.
         self.recovery_point = self.recovery_point.min(to);
         self.log.truncate_to(to).expect("truncates");
         self.high_watermark = self.high_watermark.min(self.log.end_offset());
@@ -83,7 +81,7 @@ impl Replica {
 
     fn start_over(&mut self, start: Offset) {
         self.recovery_point = Offset(0);
-        self.log.truncate_fully(start, at(5)).expect("starts over");
+        self.log.truncate_fully(start, at(5)).expect("truncates fully");
     }
 
     fn follow(&mut self, answer: Answer, epoch: LeaderEpoch) {
@@ -95,9 +93,14 @@ impl Replica {
                 let appended = self.log.append_as_follower(records.clone(), epoch, at(5));
                 if let Err(AppendError::UnexpectedOffset { first, .. }) = appended {
                     let empty = self.log.log_start_offset() == self.log.end_offset();
-                    assert!(empty || first < start, "a log begins in the middle of a batch");
+                    assert!(
+                        empty || first < start,
+                        "unexpected offset is only allowed if the log starts in the middle of a batch"
+                    );
                     self.start_over(first);
-                    self.log.append_as_follower(records, epoch, at(5)).expect("there is room now");
+                    self.log
+                        .append_as_follower(records, epoch, at(5))
+                        .expect("appends after full truncation");
                 } else {
                     appended.expect("appends");
                 }
@@ -131,8 +134,7 @@ impl Replica {
             Ok(log.recover()?.0)
         };
         let log = match start(false) {
-            // Segments have reached the disk in another order; other replicas have the records that
-            // are truncated.
+            // The segments reached the disk out of order. Other replicas have the records that are truncated.
             Err(OpenError::Corrupt { detail: CorruptDetail::SegmentsFollow, .. }) => start(true),
             other => other,
         };
@@ -143,19 +145,22 @@ impl Replica {
             }
             Err(error) => {
                 assert_eq!(self.recovery_point, Offset(0), "{error}");
-                assert!(matches!(error, OpenError::Disk { .. }), "the directory is gone: {error}");
+                assert!(
+                    matches!(error, OpenError::Disk { .. }),
+                    "expected a missing directory: {error}"
+                );
                 Self::new()
             }
         };
     }
 
-    /// The batches from an offset on.
+    /// The batches starting at offset `from`.
     fn batches(&mut self, from: Offset) -> Vec<Batch> {
         let end = self.log.end_offset();
         let (mut from, mut batches) = (from.max(self.log.log_start_offset()), Vec::new());
         while from < end {
             for batch in Batches::new(self.log.read_bytes(from, 1 << 16, end).expect("reads")) {
-                let header = *batch.expect("a batch").header();
+                let header = *batch.expect("valid batch").header();
                 let (base, next) = (header.base_offset, header.next_offset());
                 batches.push(Batch { base, next, epoch: header.leader_epoch, crc: header.crc });
                 from = next;
@@ -171,7 +176,7 @@ struct Cluster {
     epoch: u32,
     epoch_start: Offset,
     in_sync: BTreeSet<usize>,
-    /// The end of each follower's log, as far as the leader knows it in this epoch.
+    /// Each follower's log end offset, as known to the leader in this epoch.
     known: [Option<Offset>; REPLICAS],
     committed: BTreeSet<Batch>,
     serial: u64,
@@ -201,7 +206,11 @@ impl Cluster {
         let held: BTreeSet<_> = self.replicas[leader].batches(Offset(0)).into_iter().collect();
         let start = self.replicas[leader].log.log_start_offset();
         let lost = self.committed.iter().find(|one| start < one.next && !held.contains(one));
-        assert_eq!(lost, None, "committed, and not in the log of the leader of {}", self.epoch);
+        assert_eq!(
+            lost, None,
+            "a committed batch is missing on the leader of epoch {}",
+            self.epoch
+        );
     }
 
     fn append(&mut self, count: u64) {
@@ -295,7 +304,7 @@ impl Cluster {
                 return;
             }
         }
-        panic!("the followers do not catch up: {:?}", self.known);
+        panic!("the followers did not catch up: {:?}", self.known);
     }
 
     fn check(&mut self) {
@@ -309,7 +318,7 @@ impl Cluster {
             }
         }
         let lost = self.committed.iter().find(|one| from < one.next && !leader.contains(one));
-        assert_eq!(lost, None, "it was committed");
+        assert_eq!(lost, None, "a committed batch is missing");
     }
 }
 

@@ -1,4 +1,5 @@
-//! The examples of `docs/formats/log.md`: a partition with one record after a clean stop, and a frame of the journal.
+//! Generates the examples in `docs/formats/log.md`: a partition with one record after a clean shutdown, and a journal
+//! frame.
 
 use std::path::Path;
 
@@ -13,7 +14,7 @@ use crate::common::{DIR, at, config, create};
 use Form::{Bytes, Int, Text, Varint};
 
 fn file(storage: &SimStorage, name: &str) -> Vec<u8> {
-    storage.read_small(&Path::new(DIR).join(name)).expect("reads").expect("is there")
+    storage.read_small(&Path::new(DIR).join(name)).expect("reads").expect("file exists")
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn the_page_shows_the_files_of_a_partition() {
     check_example("log.md", "frame", &frame());
 }
 
-/// The first frame of a journal that has taken the record "second" of a partition.
+/// Hex dump of the first journal frame, which contains the record "second" of one partition.
 fn frame() -> String {
     let bytes = crate::journal::first_frame();
     let head = [
@@ -96,7 +97,7 @@ fn frame() -> String {
         ("position", Int(8)),
         ("length", Int(4)),
     ];
-    // Lengths of a header, and of an entry for `t-0` without its bytes.
+    // Subtract the lengths of the frame header and of the entry header for `t-0`.
     let rest = bytes.len() - 48 - (1 + 5 + 16 + 8 + 8 + 8 + 4);
     hex_dump(&bytes, &[&head[..], &[("bytes", Bytes(rest))]].concat())
 }

@@ -1,4 +1,4 @@
-//! Transactions in one partition: which producers may begin one, and which markers end it.
+//! Transaction verification on one partition: which producers may start a transaction, and which markers end it.
 
 use crate::common::{Log, at, config, create};
 use ottla_log::{
@@ -15,13 +15,13 @@ fn batch(log: &Log, epoch: u16, first: u32) -> PreparedAppend {
         .transactional();
     builder.push_pair(Timestamp(1), None, Some(b"x"));
     log.config()
-        .prepare(builder.build().expect("a batch"), AppendOrigin::Client, at(5))
-        .expect("a fine batch")
+        .prepare(builder.build().expect("valid batch"), AppendOrigin::Client, at(5))
+        .expect("batch passes validation")
 }
 
-/// Requests a guard; `None` if the transaction is open already.
+/// Starts verification and returns its guard; `None` if the transaction is already open.
 fn ask(log: &mut Log, batch: &PreparedAppend, bumps_epochs: bool) -> Option<TransactionGuard> {
-    let write = TransactionalWrite::of(batch.header()).expect("of a transaction");
+    let write = TransactionalWrite::of(batch.header()).expect("transactional batch");
     log.ask_transaction(write, bumps_epochs, at(5)).expect("not fenced")
 }
 
@@ -40,9 +40,9 @@ fn append(log: &mut Log, prepared: &PreparedAppend) -> String {
 fn end(log: &mut Log, epoch: u16, coordinator_epoch: i32, bumps_epochs: bool) -> String {
     let (producer, epoch) = (PRODUCER, ProducerEpoch(epoch));
     let marker = TransactionMarker { producer, epoch, committed: true, coordinator_epoch };
-    let batch = marker.batch(Timestamp(1)).expect("a batch");
+    let batch = marker.batch(Timestamp(1)).expect("valid batch");
     let origin = AppendOrigin::Marker { bumps_epochs };
-    let prepared = log.config().prepare(batch, origin, at(5)).expect("a fine batch");
+    let prepared = log.config().prepare(batch, origin, at(5)).expect("batch passes validation");
     append(log, &prepared)
 }
 
@@ -52,7 +52,7 @@ fn a_transaction_begins_only_with_a_guard_that_holds() {
     let first = batch(&log, 0, 0);
     assert_eq!(append(&mut log, &first), "no transaction");
     let guard = ask(&mut log, &first, false);
-    // The transaction ends before the coordinator has answered.
+    // The transaction ends before the coordinator responds.
     assert_eq!(end(&mut log, 0, 1, false), "ok");
     assert_eq!(
         append(&mut log, &first.clone().admitted(Admission::Guarded(guard))),
@@ -78,16 +78,15 @@ fn a_transaction_begins_only_with_a_guard_that_holds() {
 
 #[test]
 fn markers_end_what_they_belong_to() {
-    // Epoch and coordinator epoch of the marker; the transaction has epoch 5 and coordinator epoch
-    // 3.
+    // Each row has the marker's producer epoch and coordinator epoch; the transaction has epoch 5 and coordinator epoch 3.
     let table = [
         // bumps epochs, open, epoch, coordinator -> outcome
         (false, true, 5, 3, "ok"),
         (false, true, 4, 3, "fenced"),
         (false, true, 5, 2, "old coordinator"),
         (true, true, 6, 3, "ok"),
-        (true, true, 5, 3, "fenced"), // it belongs to the transaction before
-        (true, false, 5, 3, "ok"),    // a repeat: nothing is open that it could end
+        (true, true, 5, 3, "fenced"), // marker of the previous transaction
+        (true, false, 5, 3, "ok"),    // a retry: no transaction is open
         (true, false, 4, 3, "fenced"),
     ];
     for (bumps_epochs, open, epoch, coordinator, expected) in table {

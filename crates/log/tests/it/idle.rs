@@ -1,4 +1,4 @@
-//! An unused log has no open file, and a shutdown writes nothing for it.
+//! An idle log has no open files, and a shutdown writes nothing for it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn files_are_open_from_an_append_to_a_release() {
     log.release().unwrap();
     assert!(!log.is_open() && log.flushed_to() == Offset(0));
     assert_eq!(values(&mut log), ["a"]);
-    assert!(!log.is_open(), "a read keeps nothing open");
+    assert!(!log.is_open(), "a read leaves no file open");
     assert_eq!(log.flush().unwrap(), Offset(1));
     log.append(&client(&log, &["b"]), LeaderEpoch(0), at(6)).unwrap();
     log.flush().unwrap();
@@ -34,12 +34,11 @@ fn a_stop_syncs_only_what_changed() {
     let before = storage.syncs();
     log.start_epoch(LeaderEpoch(0));
     log.close().unwrap();
-    assert_eq!(storage.syncs(), before, "a log without records costs a stop nothing");
+    assert_eq!(storage.syncs(), before, "closing an empty log syncs nothing");
     let lost = Arc::new(storage.crash(CrashMode::Nothing));
     drop(log);
 
-    // If the power fails after the shutdown, the unsynced directory may be lost: the next start
-    // creates another.
+    // If the power fails after the shutdown, the unsynced directory may be lost; the next startup recreates it.
     let settings = Arc::new(config());
     assert!(lost.list(Path::new(DIR)).is_err());
     let mut log = try_create(&lost, &settings).unwrap();
@@ -47,7 +46,7 @@ fn a_stop_syncs_only_what_changed() {
     log.close().unwrap();
     let (mut log, _) = reopen(&lost, &settings, true, 1);
     let before = lost.syncs();
-    // Every start begins a new epoch; without records this causes no write.
+    // Every startup begins a new epoch; without records this causes no write.
     log.start_epoch(LeaderEpoch(2));
     assert_eq!(values(&mut log), ["a"]);
     log.close().unwrap();

@@ -1,6 +1,6 @@
-//! The journal that the partitions of a directory share: after a crash its records must be in their
-//! segments, and nowhere else. The tests in `crash` cut the power at every step.
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+//! The journal shared by the partitions of a log directory: after a crash, its records must be restored to their own
+//! segments and nowhere else. The tests in `crash` cut the power at every step.
+#![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 mod replay;
 
@@ -53,7 +53,7 @@ impl Disk {
         log
     }
 
-    /// Makes these logs durable with the journal only.
+    /// Makes these logs durable through the journal alone.
     fn commit(&self, logs: &mut [&mut Log]) {
         let shares: Vec<_> = logs
             .iter_mut()
@@ -95,7 +95,7 @@ fn flush(logs: &mut [Log]) {
     }
 }
 
-/// The first frame of a journal, in which one partition has one batch.
+/// The first frame of a journal, containing one batch of one partition.
 pub(crate) fn first_frame() -> Vec<u8> {
     let disk = Disk::new();
     let mut log = disk.create("t-0");
@@ -109,7 +109,7 @@ pub(crate) fn first_frame() -> Vec<u8> {
     bytes
 }
 
-/// The records of a partition after the directory was opened.
+/// Recovers a partition and returns its record values. The log directory must have been opened first.
 fn found(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
     let info = OpenInfo {
         partition: TopicPartition::parse(name).unwrap(),
@@ -135,7 +135,7 @@ fn one_sync_makes_many_partitions_durable() {
     logs.iter_mut().for_each(|log| append(log, "third"));
     let before = disk.storage.steps();
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-    assert_eq!(disk.storage.steps() - before, 2, "a write and a sync");
+    assert_eq!(disk.storage.steps() - before, 2, "one write and one sync");
     let after = disk.cut();
     let folded = open(&after).unwrap().folded().unwrap();
     assert_eq!(folded.segments, 5);
@@ -158,8 +158,8 @@ fn an_orderly_stop_leaves_kafkas_files_alone() {
     assert_eq!(text(&disk.storage), "0\n1\nt 0 1\n");
     logs.iter_mut().for_each(|log| append(log, "second"));
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-    // Kafka refuses the journal's directory, and earlier releases of Ottla refuse this version,
-    // which is kept when the file is rewritten.
+    // Kafka rejects the journal directory, and earlier Ottla releases reject this checkpoint version, which is kept
+    // when the file is rewritten.
     assert_eq!(text(&disk.cut()), "1\n1\nt 0 1\n");
     disk.directory.write_checkpoint(Checkpoint::RecoveryPoints, &points).unwrap();
     assert_eq!(text(&disk.storage), "1\n1\nt 0 1\n");
@@ -278,7 +278,7 @@ fn a_damaged_journal_is_refused_and_an_unfinished_one_is_not() {
     change(&storage, &file, 70, &[0xff]);
     let refused = open(&storage).unwrap_err().to_string();
     assert!(refused.contains("corrupt at byte 0"), "{refused}");
-    // The operator removes the file, as the error text says.
+    // The operator removes the file, as the error message advises.
     storage.remove_file(&file).unwrap();
     open(&storage).unwrap();
     assert_eq!(found(&storage, "t-0"), ["first"]);
@@ -302,7 +302,10 @@ fn a_journal_of_another_directory_or_a_newer_release_is_refused() {
     storage.replace_small(&meta, text.as_bytes()).unwrap();
     change(&storage, &file, 4, &[0, 9]);
     let refused = open(&storage).unwrap_err().to_string();
-    assert!(refused.contains("version is 9") && refused.contains("newer"), "{refused}");
+    assert!(
+        refused.contains("unsupported journal version 9") && refused.contains("newer"),
+        "{refused}"
+    );
     change(&storage, &file, 4, &[0, 2]);
     // `meta.properties` was removed in order to format the directory again: the records must
     // remain.

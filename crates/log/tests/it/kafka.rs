@@ -1,8 +1,8 @@
-//! A directory written by Kafka 4.3.1 (`golden/kafka-4.3.1`): reads it, and writes the same bytes.
+//! Reads a directory written by Kafka 4.3.1 (`golden/kafka-4.3.1`), and checks that Ottla writes the same bytes.
 //!
-//! It was written by Kafka's console producer, idempotent and once per codec, to a topic with
-//! `internal.segment.bytes=1500` and `index.interval.bytes=100`, and then shut down cleanly.
-#![allow(clippy::disallowed_methods, reason = "a test looks at the files itself")]
+//! Kafka's console producer wrote the records, with idempotence and once per codec, to a topic with
+//! `internal.segment.bytes=1500` and `index.interval.bytes=100`. The broker was then shut down cleanly.
+#![allow(clippy::disallowed_methods, reason = "the test inspects files directly")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,14 +24,14 @@ fn files() -> BTreeMap<String, Vec<u8>> {
     let entries = std::fs::read_dir(Path::new(FILES).join("t-0")).expect("golden files");
     entries
         .map(|entry| {
-            let entry = entry.expect("an entry");
+            let entry = entry.expect("directory entry");
             let content = std::fs::read(entry.path()).expect("reads");
             (entry.file_name().to_string_lossy().into_owned(), content)
         })
         .collect()
 }
 
-/// Kafka's directory on a simulated disk.
+/// Copies Kafka's partition directory to a simulated disk.
 fn kafkas_disk() -> Arc<SimStorage> {
     let storage = Arc::new(SimStorage::new());
     storage.create_dir(Path::new("t-0")).expect("creates");
@@ -52,7 +52,7 @@ fn config() -> Arc<LogConfig> {
 }
 
 fn partition() -> TopicPartition {
-    TopicPartition::parse("t-0").expect("a partition")
+    TopicPartition::parse("t-0").expect("valid partition name")
 }
 
 fn open(storage: &Arc<SimStorage>, clean: bool) -> PartitionLog<SimStorage> {

@@ -1,4 +1,4 @@
-//! Compares the behaviour of a partition's log with Kafka's, one case at a time.
+//! Checks, case by case, that a partition log behaves like Kafka's.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -141,13 +141,13 @@ fn damage_that_is_no_torn_tail_keeps_the_log_offline() {
     };
     let middle = damage(batch_len + 61);
     let text = open(&middle, 0, false).unwrap_err();
-    assert!(text.contains("whole batches follow"), "{text}");
+    assert!(text.contains("intact batches follow"), "{text}");
     let tail = damage(2 * batch_len + 61);
     let text = open(&tail, 3, false).unwrap_err();
     assert!(text.contains("before the recovery point"), "{text}");
     // No file was changed, so a second attempt has the same result.
     assert!(open(&middle, 0, false).is_err());
-    // After the recovery point, with nothing after it: an incomplete last write.
+    // Corruption after the recovery point with no batch following it is a torn write.
     assert_eq!(open(&tail, 2, false).unwrap(), ["a", "b"]);
     // The operator may accept the loss.
     assert_eq!(open(&middle, 0, true).unwrap(), ["a"]);
@@ -174,8 +174,7 @@ fn repeats_are_answered_with_the_first_offsets() {
     send(&mut log, 1, 0).unwrap();
     assert!(matches!(send(&mut log, 0, 2), Err(AppendError::ProducerFenced { .. })));
     assert_eq!(log.end_offset(), Offset(3));
-    // After an unclean shutdown the batches show the duplicate, after a clean one the snapshot
-    // does.
+    // Duplicates are detected from the batches after an unclean shutdown, and from the snapshot after a clean one.
     let (mut unclean, _) = reopen(&storage, log.config(), false, 0);
     assert!(send(&mut unclean, 1, 0).unwrap().duplicate);
     log.close().unwrap();
@@ -269,7 +268,7 @@ fn log_append_time_is_stamped_and_checked_by_readers() {
     let (_, mut log) =
         create(LogConfig { timestamp_type: TimestampType::LogAppendTime, ..config() });
     let info = log.append(&client(&log, &["a"]), LeaderEpoch(0), at(777)).unwrap();
-    assert_eq!(info.log_append_time, Some(Timestamp(5)), "stamped when it was prepared");
+    assert_eq!(info.log_append_time, Some(Timestamp(5)), "the time is assigned in prepare");
     let bytes = log.read_bytes(Offset(0), 1 << 20, Offset(1)).unwrap();
     let batch = Batches::new(bytes).next().unwrap().unwrap();
     ottla_record::check_crc(batch.bytes()).unwrap();
@@ -312,7 +311,7 @@ fn batches_that_no_leader_takes_are_named() {
     let mut broken = batch(&["a"]).to_vec();
     *broken.last_mut().unwrap() ^= 1;
     assert!(matches!(prepare(broken.into()), Err(AppendError::Batch(_))));
-    // A damaged field is reported as damage, not as an invalid value.
+    // A corrupt field is reported as a CRC error, not as an invalid value.
     let mut broken = batch(&["a"]).to_vec();
     broken[ottla_record::format::LAST_OFFSET_DELTA_AT] = 0xff;
     let got = prepare(broken.into());
@@ -403,7 +402,7 @@ fn a_full_disk_refuses_appends_until_there_is_room() {
     assert!(matches!(refused, Err(AppendError::NoSpace { at: Offset(1), .. })));
     assert_eq!(values(&mut log), ["a"]);
     let file = storage.open(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
-    assert_eq!(file.len().unwrap(), log.size_bytes() as u64, "no half of a batch stays");
+    assert_eq!(file.len().unwrap(), log.size_bytes() as u64, "no partial batch remains");
     storage.set_capacity(None);
     log.append(&client(&log, &["c"]), LeaderEpoch(0), at(1)).unwrap();
     assert_eq!(values(&mut log), ["a", "c"]);
@@ -419,7 +418,7 @@ fn a_disk_that_is_full_while_rolling_hides_nothing() {
         for text in &expected {
             log.append(&client(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
         }
-        // The batch is too large for the rest of the segment; the next one is not.
+        // This batch does not fit into the rest of the segment, but the next one does.
         storage.inject(Fault::any().full().nth(call));
         let rolled = log.append(&client(&log, &[&large]), LeaderEpoch(0), at(1)).is_ok();
         storage.clear_faults();
@@ -427,10 +426,10 @@ fn a_disk_that_is_full_while_rolling_hides_nothing() {
             expected.push(&large);
         }
         if log.append(&client(&log, &["b"]), LeaderEpoch(0), at(1)).is_err() {
-            // After a failed sync the log refuses all changes, whatever the error.
+            // After a failed sync the log rejects all changes, whatever the error.
             let disk = storage.crash(CrashMode::Everything);
             let (mut log, _) = reopen(&disk, log.config(), false, 0);
-            assert_eq!(values(&mut log), expected, "a fault at call {call}");
+            assert_eq!(values(&mut log), expected, "fault at call {call}");
             continue;
         }
         expected.push("b");
@@ -438,10 +437,10 @@ fn a_disk_that_is_full_while_rolling_hides_nothing() {
         let recovery_point = log.flushed_to().0;
         for disk in [storage.crash(CrashMode::Nothing), storage.crash(CrashMode::Everything)] {
             let (mut log, _) = reopen(&disk, log.config(), false, recovery_point);
-            assert_eq!(values(&mut log), expected, "a fault at call {call}");
+            assert_eq!(values(&mut log), expected, "fault at call {call}");
         }
         if rolled {
-            assert!(call > 5, "rolling makes some calls");
+            assert!(call > 5, "a roll makes several I/O calls");
             return;
         }
     }

@@ -1,7 +1,6 @@
-//! Tests of the log through its public interface, on disks that lose power, fail and rot; one
-//! module per topic.
+//! Tests of the log through its public API, on disks with power loss, I/O errors and bit rot; one module per subject.
 //!
-//! Tests that count allocations are separate programs next to this one.
+//! Tests that count allocations are separate test binaries next to this one.
 
 mod arbitrary;
 mod common;

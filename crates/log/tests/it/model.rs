@@ -1,4 +1,4 @@
-//! Random operations on a log and on a list of records: both must always have the same content.
+//! Model test: applies random operations to a log and to a list of records, which must always have the same content.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,7 +139,7 @@ impl Run {
     fn truncate(&mut self, part: u8) {
         let to = self.model.part(part);
         let kept = self.log.truncate_to(Offset(to)).expect("truncates").0;
-        // A batch that contains the offset is removed completely.
+        // The entire batch that contains the offset is removed.
         let whole = self.model.batches.iter().map(|batch| batch.0).filter(|&base| base <= to);
         let expected = if to == self.model.end() { to } else { whole.max().unwrap_or(to) };
         assert_eq!(kept, expected);
@@ -154,8 +154,8 @@ impl Run {
         let config = Arc::clone(self.log.config());
         let (log, _) = reopen(&self.storage, &config, clean, recovery_point);
         self.log = log;
-        // The log start set by DeleteRecords is only stored in the directory's checkpoint, which is
-        // not part of this test.
+        // The log start offset set by DeleteRecords is stored only in the directory's checkpoint, which this test does
+        // not write.
         let start = Offset(self.model.start);
         self.log.delete_records(start, self.log.end_offset()).expect("in range");
     }

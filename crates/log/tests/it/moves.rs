@@ -1,8 +1,7 @@
-//! A log moves back and forth between two directories while it grows, is truncated and loses its
-//! first records. The power fails at every step that accesses a disk: there must be one current log
-//! or a complete future one, with all durable records.
+//! A log moves back and forth between two log directories during appends, truncations and record deletions. The power
+//! fails at every disk access: a current log or a complete future log must remain, with all durable records.
 
-#![allow(clippy::print_stderr, reason = "says where a check was when it failed")]
+#![allow(clippy::print_stderr, reason = "prints the crash point on failure")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,7 +25,7 @@ fn settings() -> Arc<LogConfig> {
 #[derive(Clone, Debug, Default)]
 struct Model {
     numbers: Vec<u64>,
-    /// The numbers before a truncation that has not returned yet.
+    /// The numbers as they were before a truncation that is still in progress.
     before: Option<Vec<u64>>,
     durable: u64,
     last: u64,
@@ -93,7 +92,7 @@ impl Run {
         let start = self.log.log_start_offset().0;
         let to = start + (self.model.end() - start) * part / 255;
         self.model.before = Some(self.model.numbers.clone());
-        // A batch is removed completely, even if it begins before the log start.
+        // The entire batch is removed, even if it begins below the log start offset.
         self.model.durable = 0;
         let end = self.log.truncate_to(Offset(to)).ok()?.0;
         self.model.before = None;
@@ -142,14 +141,14 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
     log.recover().expect("recovers").0
 }
 
-/// Opens the logs as a start does, and completes the move.
+/// Opens the logs as broker startup does, and completes the move.
 fn restart(storage: &SimStorage) -> Option<Log> {
     let dirs =
         PARENTS.iter().flat_map(|parent| storage.list(Path::new(parent)).unwrap_or_default());
     let there = |dir: &PathBuf| storage.list(dir).is_ok_and(|files| !files.is_empty());
     let (mut current, mut future) = (Vec::new(), Vec::new());
     for dir in dirs.map(|entry| entry.path).filter(there) {
-        let name = dir.file_name().expect("a name").to_string_lossy().into_owned();
+        let name = dir.file_name().expect("path has a file name").to_string_lossy().into_owned();
         if name == partition().to_string() {
             current.push(dir);
         } else if name.ends_with("-future") {
@@ -176,37 +175,37 @@ fn restart(storage: &SimStorage) -> Option<Log> {
 
 fn check(found: &SimStorage, model: &Model) {
     let Some(mut log) = restart(found) else {
-        assert_eq!(model.durable, 0, "the log is gone");
+        assert_eq!(model.durable, 0, "a log with durable records is missing");
         return;
     };
     let (start, end) = (log.log_start_offset().0, log.end_offset().0);
-    assert!(model.durable <= end, "lost: it ends at {end}");
+    assert!(model.durable <= end, "durable records are missing: the log ends at {end}");
     let got: Vec<u64> = records(&mut log)
         .iter()
         .map(|record| String::from_utf8_lossy(record.value.as_ref().expect("one")).parse())
         .collect::<Result<_, _>>()
         .expect("numbers");
-    assert_eq!(got.len() as u64, end - start, "each offset has its record");
+    assert_eq!(got.len() as u64, end - start, "every offset has a record");
     let matches = |numbers: &Vec<u64>| {
         let from = usize::try_from(start).expect("small");
         numbers.get(from..from + got.len()).is_some_and(|expected| expected == got)
     };
     let whole = matches(&model.numbers) || model.before.as_ref().is_some_and(matches);
-    assert!(whole, "from {start} it holds {got:?}");
+    assert!(whole, "unexpected records from offset {start}: {got:?}");
     let prepared = client(&log, &["1"]);
-    log.append(&prepared, LeaderEpoch(1000), at(5)).expect("goes on");
+    log.append(&prepared, LeaderEpoch(1000), at(5)).expect("appends after recovery");
     log.flush().expect("flushes");
-    let again = restart(&found.crash(CrashMode::Nothing)).expect("is there");
+    let again = restart(&found.crash(CrashMode::Nothing)).expect("the log exists");
     assert_eq!(again.end_offset().0, end + 1);
 }
 
-/// Prints on a failure which crash was being checked.
+/// On a panic, prints which crash was being checked.
 struct Context<'a>(usize, CrashMode, &'a Model);
 
 impl Drop for Context<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("power lost at step {}, found as {:?}: {:?}", self.0, self.1, self.2);
+            eprintln!("power lost at step {}, crash mode {:?}: {:?}", self.0, self.1, self.2);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Regression tests for errors after power cuts and killed processes, in their smallest form.
+//! Minimal regression tests for bugs that appeared after power cuts and killed processes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ fn given(log: &mut Log, builder: BatchBuilder) {
     log.append_given(bytes.expect("builds"), at(5)).expect("appends");
 }
 
-/// A transaction of one record, and its abort.
+/// Appends a transaction with one record, and its abort marker.
 fn abort(log: &mut Log) {
     let (id, epoch) = (ProducerId(7), ProducerEpoch(0));
     let mut data =
@@ -49,7 +49,7 @@ fn aborted(log: &mut Log) -> usize {
     log.aborted_between(log.log_start_offset(), log.end_offset()).expect("reads").len()
 }
 
-/// Cuts the power at each step of an operation; returns the states that a killed process leaves.
+/// Interrupts an operation at each of its steps, and checks the disk state that a killed process would leave.
 fn killed_at_every_step(
     made: impl Fn() -> (Arc<SimStorage>, Log),
     doing: impl Fn(&mut Log),
@@ -183,7 +183,7 @@ fn a_segment_that_ends_at_the_recovery_point_is_not_trusted() {
     let (storage, mut log) = create(config());
     abort(&mut log);
     assert_eq!(log.flush().unwrap(), Offset(2));
-    // The indexes are written now, and the recovery point is known.
+    // The roll writes the indexes only after the recovery point has reached the end of the segment.
     log.roll(at(5)).unwrap();
     fill(&mut log, &["a"]);
     let (mut log, _) = reopen(&storage.crash(CrashMode::Names), log.config(), false, 2);
@@ -226,7 +226,7 @@ fn a_snapshot_of_deleted_records_tells_nothing() {
     assert!(names(&storage).contains(&"00000000000000000001.snapshot".to_owned()));
     log.delete_records(Offset(2), Offset(3)).unwrap();
     drop(retain(&mut log, 5, Offset(3)));
-    // The segment is missing, with all batches after the snapshot; newer snapshots are damaged.
+    // The segment with the batches after the snapshot is deleted, and the newer snapshots are lost.
     let found = storage.crash(CrashMode::Everything);
     let name = |offset| Path::new(DIR).join(format!("{offset:020}.snapshot"));
     for offset in [2, 3] {
@@ -279,7 +279,7 @@ fn a_log_that_was_not_used_before_a_stop_begins_with_its_first_segment() {
     let (mut log, _) = reopen(&storage, &Arc::new(small_segments()), true, 0);
     fill(&mut log, &["a", "b"]);
     let found = (0..50).map(|seed| storage.crash(CrashMode::Blocks { seed, size: 512 }));
-    // The directory may be missing completely.
+    // The directory may be missing entirely.
     let there: Vec<_> = found.filter(|found| found.list(Path::new(DIR)).is_ok()).collect();
     assert!(there.len() > 10);
     for found in there {

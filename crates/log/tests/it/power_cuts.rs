@@ -1,10 +1,8 @@
-//! Power cuts on a real file system: each time the log must be intact and have all acknowledged
-//! records.
+//! Power cuts on a real file system: after each cut, the log must be intact and contain all acknowledged records.
 //!
-//! `cargo xtask power-cuts` enables them; otherwise nothing is mounted, and the test only prints
-//! that.
-#![allow(clippy::disallowed_methods, reason = "it has a thread of its own, and reads the clock")]
-#![allow(clippy::print_stderr, reason = "says what was done")]
+//! `cargo xtask power-cuts` enables these tests; otherwise they mount nothing and report that they were skipped.
+#![allow(clippy::disallowed_methods, reason = "the test spawns a thread and reads the clock")]
+#![allow(clippy::print_stderr, reason = "reports progress and skipped file systems")]
 
 mod many;
 
@@ -25,7 +23,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 type Log = PartitionLog<FsStorage>;
 
 const NOW: WallTime = WallTime::from_millis(1);
-/// After this many cuts a new log is created, long before the disk is full.
+/// Number of cuts after which a new log is created, long before the disk fills up.
 const CUTS_OF_A_LOG: u64 = 20;
 
 /// Counts the results.
@@ -41,11 +39,11 @@ fn what_was_acknowledged_survives_real_power_cuts() {
     on_each_file_system(cut_often);
 }
 
-/// Makes the requested number of cuts on each file system, starting from a seed.
+/// Runs the test on each file system, with the requested number of cuts and seed.
 fn on_each_file_system(cut_often: impl Fn(&CutDisk, CutFileSystem, u64, u64)) {
     let asked = std::env::var("OTTLA_POWER_CUTS").unwrap_or_default();
     let Ok(cuts) = asked.parse::<u64>() else {
-        eprintln!("skipped: no power is cut unless `cargo xtask power-cuts` asks for it");
+        eprintln!("skipped: power cuts run only with `cargo xtask power-cuts`");
         return;
     };
     let seed = std::env::var("OTTLA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
@@ -59,7 +57,7 @@ fn on_each_file_system(cut_often: impl Fn(&CutDisk, CutFileSystem, u64, u64)) {
             Err(error) => eprintln!("SKIPPED {file_system:?}: {error:#}"),
         }
     }
-    assert!(tried > 0, "it takes root, loop devices, and mkfs.ext4 or mkfs.xfs");
+    assert!(tried > 0, "this test needs root, loop devices, and mkfs.ext4 or mkfs.xfs");
 }
 
 fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
@@ -82,19 +80,19 @@ fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
     assert!(cuts < 100 || worth, "{file_system:?}: {seen:?}");
 }
 
-/// Appends and sometimes syncs until the power is cut; returns the ends of the acknowledged records
-/// and of all.
+/// Appends and periodically flushes until the power is cut. Returns the end offsets of the acknowledged records and of
+/// all appended records.
 fn run_until_cut(disk: &CutDisk, dir: &Path, random: &mut Random) -> [Offset; 2] {
     let ends = [AtomicU64::new(0), AtomicU64::new(0)];
     let settings = random.below(1 << 30);
     let write = |begun| append_until_it_fails(dir, settings, &ends, begun);
-    // Records acknowledged during the cut do not count, because no client has got the response.
+    // Records acknowledged during the cut are ignored, because no client would have received the response.
     let heard = cut_while(disk, random, write, || ends[0].load(Ordering::Acquire));
     [heard, ends[1].load(Ordering::Acquire)].map(Offset)
 }
 
-/// Cuts the power while a thread writes. The thread reports when it has begun; `hear` returns the
-/// acknowledged records just before the cut.
+/// Cuts the power while a thread runs `write`, which signals when it has started. `read_acked` returns the acknowledged
+/// offsets just before the cut.
 fn cut_while<T>(
     disk: &CutDisk,
     random: &mut Random,
@@ -109,13 +107,16 @@ fn cut_while<T>(
             write(begun);
             drop(end);
         });
-        opened.recv().expect("the log is open");
-        // The power is cut at any point of the writes.
+        opened.recv().expect("the writer opened the log");
+        // The power is cut at a random point during the writes.
         let early = ended.recv_timeout(lifetime);
-        assert!(matches!(early, Err(mpsc::RecvTimeoutError::Timeout)), "it ended by itself");
+        assert!(
+            matches!(early, Err(mpsc::RecvTimeoutError::Timeout)),
+            "the writer exited before the power cut"
+        );
         let heard = hear();
         disk.cut().expect("cuts");
-        writer.join().expect("no panic");
+        writer.join().expect("the writer did not panic");
         heard
     })
 }
@@ -128,8 +129,8 @@ fn append_until_it_fails(
 ) {
     let mut random = Random::new(settings);
     let mut log = open(dir);
-    acknowledged.store(log.flush().expect("the disk is whole").0, Ordering::Release);
-    begun.send(()).expect("the test waits");
+    acknowledged.store(log.flush().expect("the power is still on").0, Ordering::Release);
+    begun.send(()).expect("the test is waiting");
     loop {
         for _ in 0..=random.below(4) {
             let mut batch = BatchBuilder::new(Compression::None);
@@ -156,7 +157,7 @@ fn append_until_it_fails(
 fn open(dir: &Path) -> Log {
     let config = Arc::new(LogConfig { segment_bytes: 60_000, ..LogConfig::default() });
     let storage = Arc::new(FsStorage::default());
-    let partition = TopicPartition::parse("t-0").expect("a partition");
+    let partition = TopicPartition::parse("t-0").expect("valid partition name");
     if !dir.join("t-0").exists() {
         return PartitionLog::create(storage, dir, partition, None, Offset(0), config, NOW)
             .expect("creates");
@@ -186,26 +187,30 @@ fn check(dir: &Path, [acknowledged, appended]: [Offset; 2], seen: &mut Seen) {
         let torn = |problem: &Problem| matches!(problem, Problem::TornTail { .. });
         seen.torn += u64::from(verified.findings.iter().any(|f| torn(&f.problem)));
     } else {
-        assert_eq!(acknowledged, Offset(0), "the directory is gone");
+        assert_eq!(acknowledged, Offset(0), "a partition with acknowledged records is missing");
     }
     let mut log = open(dir);
-    assert!(acknowledged <= log.end_offset(), "{acknowledged} was there: {}", log.end_offset());
+    assert!(
+        acknowledged <= log.end_offset(),
+        "acknowledged up to {acknowledged}, but the log ends at {}",
+        log.end_offset()
+    );
     check_records(&mut log);
     log.close().expect("closes");
     seen.acknowledged += acknowledged.0;
     seen.lost_unacknowledged += appended.0.saturating_sub(log.end_offset().0);
 }
 
-/// Checks that every record is as it was sent, with its own number in it.
+/// Checks that every record is intact and contains its own offset.
 fn check_records(log: &mut Log) {
     let mut next = log.log_start_offset();
     while next < log.end_offset() {
         let bytes = log.read_bytes(next, 1 << 20, log.end_offset()).expect("reads");
         for batch in Batches::new(bytes) {
-            let batch = batch.expect("a batch");
-            ottla_record::check_crc(batch.bytes()).expect("undamaged");
+            let batch = batch.expect("valid batch");
+            ottla_record::check_crc(batch.bytes()).expect("valid CRC");
             for record in batch.records(&DecompressLimits::default()).expect("records") {
-                let record = record.expect("a record");
+                let record = record.expect("valid record");
                 let value = record.value.unwrap_or_default();
                 assert_eq!(record.offset, next);
                 assert!(value.starts_with(format!("record {next} ").as_bytes()), "{next}");

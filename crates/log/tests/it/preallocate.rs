@@ -1,4 +1,4 @@
-//! Preallocated zeros are not part of the log, and are truncated when a file is complete.
+//! Preallocated zeros are not part of the log, and are trimmed when a segment is rolled or closed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ fn fill(log: &mut Log, texts: &[&str]) {
 }
 
 fn len(storage: &SimStorage) -> usize {
-    let file = storage.open(&Path::new(DIR).join(FIRST)).expect("is there");
-    usize::try_from(file.len().expect("has a length")).expect("is small")
+    let file = storage.open(&Path::new(DIR).join(FIRST)).expect("file exists");
+    usize::try_from(file.len().expect("file length")).expect("fits in usize")
 }
 
 fn quarantined(storage: &SimStorage) -> bool {

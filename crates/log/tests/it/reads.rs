@@ -1,4 +1,4 @@
-//! Reads into a buffer return the same as other reads, for all limits and start offsets.
+//! Reads into a pooled buffer return the same result as plain reads, for all limits and start offsets.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ fn a_buffer_changes_nothing_but_where_bytes_lie() {
     assert!(log.segment_count() > 2);
     let buffers = Arc::new(ReadBuffers::new(1));
     let end = 2 * SIZES.len() as u64;
-    // In both directions: the end of the last read is known or not.
+    // Read in both directions, so that the position of the previous read is sometimes reusable and sometimes not.
     for from in (0..end).chain((0..end).rev()) {
         for max in [0, 1, 100, 4_096, 16_000, 32 << 10, (32 << 10) + 61, 1 << 20] {
             for (upper, min_one) in [(end, true), (end, false), (from + 3, true), (from + 1, true)]
@@ -35,7 +35,7 @@ fn a_buffer_changes_nothing_but_where_bytes_lie() {
                 let upper = Offset(upper.min(end));
                 let plain = log.read(Offset(from), max, upper, min_one).unwrap();
                 let buffer = buffers.take();
-                assert!(buffer.is_some(), "the last one came back");
+                assert!(buffer.is_some(), "the previous buffer was returned to the pool");
                 let read = log.read_into(buffer, Offset(from), max, upper, min_one).unwrap();
                 assert_eq!(told(&read), told(&plain), "{from} {max} {upper} {min_one}");
             }
@@ -46,7 +46,7 @@ fn a_buffer_changes_nothing_but_where_bytes_lie() {
 fn told(slice: &FetchSlice) -> (Option<&[u8]>, usize, Offset, Offset) {
     let bytes = slice.records.as_ref().map(|part| match part {
         Part::Bytes(bytes) => bytes.as_ref(),
-        Part::File(_) => panic!("the simulated disk lends no files"),
+        Part::File(_) => panic!("simulated storage never returns a file range"),
     });
     (bytes, slice.len, slice.first_offset, slice.next_offset)
 }

@@ -1,6 +1,5 @@
-//! A log moves to another directory while it grows, and the power fails at every sync of the move:
-//! there must be one current log or a complete future one, with all records that were reported as
-//! durable.
+//! A log moves to another log directory during appends, and the power fails at every sync of the move: a current log or
+//! a complete future log must remain, with all records that were reported as durable.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -46,8 +45,8 @@ fn step(relocation: &mut Relocation<SimStorage>, log: &mut Log, bytes: usize) ->
     relocation.append(&job, records, at(5)).ok()
 }
 
-/// Appends, moves the log in small steps with more appends, and appends again. Notes what was
-/// durable.
+/// Appends, moves the log in small steps between more appends, and appends again. Stores the durable offset in
+/// `durable`.
 fn workload(storage: &Arc<SimStorage>, durable: &mut u64) -> Option<()> {
     let mut log = create(storage)?;
     append(&mut log, 12)?;
@@ -87,7 +86,7 @@ fn has(storage: &SimStorage, dir: &str) -> bool {
     storage.list(Path::new(dir)).is_ok_and(|entries| !entries.is_empty())
 }
 
-/// Opens the logs as a start does, and completes the move.
+/// Opens the logs as broker startup does, and completes the move.
 fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
     let future = Path::new("b").join(future_dir_name(&partition(), FUTURE));
     let (old, new) = (has(storage, OLD), has(storage, NEW));
@@ -95,11 +94,11 @@ fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
     let in_doubt = context.starts_with(IN_DOUBT);
     assert!(in_doubt || !(old && new), "two current logs: {context}");
     if old && new {
-        // The move has failed, so the metadata has the old directory, and the other one is stray.
+        // The move failed, so the metadata still names the old directory, and the new one is stray.
         storage.rename(Path::new(NEW), Path::new("b/t-0-stray")).expect("renames");
         return restart(storage, context);
     }
-    assert!(!(new && filled), "the future has come and is still to come: {context}");
+    assert!(!(new && filled), "both the promoted log and the future log exist: {context}");
     if new {
         return Some(open(storage, NEW.into()));
     }
@@ -124,9 +123,9 @@ fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
 #[test]
 fn power_may_go_at_every_sync_of_a_move() {
     let storage = Arc::new(SimStorage::new());
-    workload(&storage, &mut 0).expect("runs to its end with power");
+    workload(&storage, &mut 0).expect("the workload completes without a power cut");
     let syncs = storage.syncs();
-    assert!(syncs > 15, "{syncs} syncs are too few to mean anything");
+    assert!(syncs > 15, "too few syncs for a meaningful test: {syncs}");
     let mut states = 0;
     for sync in 1..=syncs {
         let storage = Arc::new(SimStorage::new());
@@ -162,8 +161,7 @@ fn any_call_of_a_move_may_fail() {
             storage.clear_faults();
             for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)]
             {
-                // After a failed sync of a directory and a power cut, the state of its names is
-                // unknown.
+                // After a failed directory sync and a power cut, the state of the directory's entries is unknown.
                 let doubt = place.operation == Operation::SyncDir && mode != CrashMode::Everything;
                 let doubt = if doubt { IN_DOUBT } else { "" };
                 let context = format!("{doubt}call {call}, {place:?}, {mode:?}, durable {durable}");
@@ -171,10 +169,10 @@ fn any_call_of_a_move_may_fail() {
             }
         }
     }
-    assert!(states > 500 && places.len() > 15, "{states} states, {} places", places.len());
+    assert!(states > 500 && places.len() > 15, "{states} states, {} fault sites", places.len());
 }
 
-/// Opens a disk, checks the durable records, and continues; returns 1 if there was a log.
+/// A switch that fails for lack of file descriptors leaves the log durably in its old directory.
 #[test]
 fn a_log_secures_its_name_after_a_switch_without_file_descriptors() {
     for nth in 1.. {
@@ -200,15 +198,19 @@ fn check(found: &SimStorage, durable: u64, context: &str) -> u64 {
         assert_eq!(durable, 0, "{context}");
         return 0;
     };
-    assert!(durable <= log.end_offset().0, "lost: {context}, end {}", log.end_offset());
+    assert!(
+        durable <= log.end_offset().0,
+        "durable records are missing: {context}, end {}",
+        log.end_offset()
+    );
     for (number, record) in records(&mut log).iter().enumerate() {
         let text = if number % 2 == 0 { number.to_string() } else { "second".to_owned() };
         assert_eq!(record.value.as_deref(), Some(text.as_bytes()), "{context}");
     }
-    append(&mut log, 1).expect("goes on");
+    append(&mut log, 1).expect("appends after recovery");
     log.flush().expect("flushes");
     let end = log.end_offset();
-    let again = restart(&found.crash(CrashMode::Nothing), context).expect("is there");
+    let again = restart(&found.crash(CrashMode::Nothing), context).expect("the log exists");
     assert_eq!(again.end_offset(), end, "{context}");
     1
 }
@@ -219,7 +221,7 @@ fn a_move_follows_deleted_records_and_keeps_producers() {
     let mut log = create(&storage).expect("created");
     append(&mut log, 10).expect("appends");
     let end = log.end_offset();
-    // In the middle of a batch: the whole batch is copied.
+    // The log starts in the middle of a batch, so the entire batch is copied.
     log.delete_records(Offset(3), end).expect("deletes");
     let mut relocation = begin(&mut log, &storage).expect("begins");
     step(&mut relocation, &mut log, 1).expect("copies one batch");
@@ -227,7 +229,7 @@ fn a_move_follows_deleted_records_and_keeps_producers() {
     assert_eq!(relocation.future().log_start_offset(), Offset(3));
     // Retention deletes records that were not copied yet.
     log.delete_records(Offset(12), end).expect("deletes");
-    step(&mut relocation, &mut log, 1).expect("copies on");
+    step(&mut relocation, &mut log, 1).expect("copies the next batch");
     assert_eq!(relocation.future().log_start_offset(), Offset(12));
     log.start_epoch(LeaderEpoch(4));
     let old = relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1);
@@ -246,14 +248,16 @@ fn a_move_follows_what_its_log_gives_up() {
     append(&mut log, 10).expect("appends");
     let mut relocation = begin(&mut log, &storage).expect("begins");
     step(&mut relocation, &mut log, 300).expect("copies");
-    // Before the selected records are read, a new leader has replaced the last ones.
+    // A new leader replaces the last records after the copy is planned but before they are read.
     let job = relocation.plan(&mut log, 1 << 20, at(5)).expect("plans");
     log.truncate_to(Offset(6)).expect("truncates");
     for value in ["new", "newer"] {
         let prepared = client(&log, &[value]);
         log.append(&prepared, LeaderEpoch(2), at(5)).expect("appends");
     }
-    relocation.append(&job, job.read().expect("reads"), at(5)).expect("takes what there is");
+    relocation
+        .append(&job, job.read().expect("reads"), at(5))
+        .expect("appends the records that remain");
     let expected = values(&mut log);
     relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1).expect("moves");
     assert_eq!(values(&mut log), expected);

@@ -1,5 +1,5 @@
-//! Replicas that follow each other with the functions of this crate: epochs show where logs
-//! diverge, and truncation makes them equal again (KIP-101, KIP-279, KIP-320).
+//! Replication using only this crate's functions: leader epochs show where logs diverge, and truncation makes them
+//! equal again (KIP-101, KIP-279, KIP-320).
 
 use crate::common::{Log, at, client, common_end, config, create, offsets, reopen, values};
 use ottla_log::{AppendError, EpochEnd, LogConfig};
@@ -13,7 +13,7 @@ fn lead(log: &mut Log, epoch: u32, values: &[&str]) {
     }
 }
 
-/// All batches from `from` on, as a leader sends them.
+/// The batches starting at offset `from`, as a leader sends them.
 fn sent(leader: &mut Log, from: u64) -> bytes::Bytes {
     let end = leader.end_offset();
     leader.read_bytes(Offset(from), 1 << 20, end).expect("reads")

@@ -1,5 +1,5 @@
-//! The reserved space of a log directory.
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+//! The disk space reserve of a log directory.
+#![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ fn directory() -> (Arc<SimStorage>, LogDirectory<SimStorage>) {
     (storage, directory)
 }
 
-/// Takes all free space, as another program on the same disk would.
+/// Uses up all free space, as another program on the same disk would.
 fn fill(storage: &SimStorage) {
     let path = Path::new("ballast");
     let file = storage.open(path).or_else(|_| storage.create(path)).unwrap();
@@ -41,7 +41,7 @@ fn checkpoints_are_written_on_a_full_disk_until_space_returns() {
     storage.remove_file(Path::new("ballast")).unwrap();
     assert!(reserve.replenish().unwrap());
     assert_eq!((reserve.remaining(), reserve.is_full()), (RESERVE, false));
-    assert!(storage.used() < usize::try_from(RESERVE).unwrap() + 4096, "the probe is removed");
+    assert!(storage.used() < usize::try_from(RESERVE).unwrap() + 4096, "the probe file is removed");
 }
 
 #[test]

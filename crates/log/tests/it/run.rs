@@ -1,4 +1,4 @@
-//! Batches that are appended as a run give the same files and results as separate appends.
+//! Appending batches together with `append_run` gives the same files and results as appending them one by one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use proptest::prelude::*;
 
-/// A client's batch: producer and sequence, number and length of records, and time.
+/// A client batch: producer id, epoch and sequence; record count and length; timestamp.
 #[derive(Clone, Debug)]
 struct Sent {
     producer: Option<(u8, u8, u8)>,
@@ -20,7 +20,7 @@ struct Sent {
 }
 
 fn sent() -> impl Strategy<Value = Sent> {
-    // Few producers and short sequences, so that there are batches in order, duplicates and gaps.
+    // Few producers and small sequence numbers, to get a mix of in-order batches, duplicates and gaps.
     let producer = prop::option::of((0..2_u8, 0..2_u8, 0..6_u8));
     (producer, 1..4_u8, 0..120_u8, 0..40_i64).prop_map(|(producer, count, len, millis)| Sent {
         producer,
@@ -30,7 +30,7 @@ fn sent() -> impl Strategy<Value = Sent> {
     })
 }
 
-/// Batches of one producer in sequence, as a correct client sends them.
+/// In-sequence batches from one producer, as a correct client sends them.
 fn stream() -> impl Strategy<Value = Vec<Sent>> {
     (2..12_u8, 0..2_u8).prop_map(|(batches, producer)| {
         let one = |number| Sent {
@@ -73,7 +73,7 @@ fn told(results: &[Result<AppendInfo, AppendError>]) -> String {
     results.iter().map(|result| format!("{result:?}\n")).collect()
 }
 
-/// Segments that are closed after 600 bytes or 20 ms, with an index entry for nearly every batch.
+/// Segments roll after 600 bytes or 20 ms, and nearly every batch gets an index entry.
 fn small() -> Arc<LogConfig> {
     Arc::new(LogConfig {
         segment_bytes: 600,
@@ -132,7 +132,8 @@ proptest! {
     }
 }
 
-/// The snapshot of a clean shutdown only has a producer's last batch; the log has the others.
+/// The snapshot written at clean shutdown contains only a producer's last batch; the earlier batches are read from the
+/// log.
 #[test]
 fn repeats_are_known_after_a_clean_stop() {
     let config = small();
@@ -150,7 +151,7 @@ fn repeats_are_known_after_a_clean_stop() {
         Err(AppendError::OutOfOrderSequence { .. }) => (false, u64::MAX),
         Err(other) => panic!("{other}"),
     };
-    assert_eq!(told(3), (false, u64::MAX), "older than what is remembered");
+    assert_eq!(told(3), (false, u64::MAX), "older than the retained batches");
     for sequence in 5..9 {
         assert_eq!(told(sequence), (true, sequence.into()));
     }

@@ -1,5 +1,5 @@
-//! A full disk or exhausted descriptors at any call: the log loses nothing, and works afterwards.
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+//! The disk fills up or file descriptors run out at any call: the log loses nothing and works afterwards.
+#![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::error::Error;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn append(log: &mut Log, value: &str, epoch: u32) {
     log.append(&client(log, &[value]), LeaderEpoch(epoch), at(1)).unwrap();
 }
 
-/// Runs a step, and once more if it meets a shortage.
+/// Runs a step, and retries it once if it fails with a resource shortage. Returns whether it was retried.
 fn twice<T, E: Error + 'static>(log: &mut Log, step: impl Fn(&mut Log) -> Result<T, E>) -> bool {
     let Err(error) = step(log) else { return false };
     assert!(Shortage::of(&error).is_some() && !log.is_failed(), "{error:?}");
@@ -46,7 +46,10 @@ fn appends_flushes_and_closes_can_be_repeated_after_any_shortage() {
             assert_eq!(values(&mut found), all, "{fault:?}, call {call}");
             assert_eq!(found.epoch_at(Offset(4)), Some(LeaderEpoch(4)), "{fault:?}, call {call}");
         }
-        assert!(0 < repeated || format!("{fault:?}").contains("Rename"), "{fault:?} never hit");
+        assert!(
+            0 < repeated || format!("{fault:?}").contains("Rename"),
+            "{fault:?} was never triggered"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! `ottla-log-sizes` holds until the log is opened, or another program has used the directory.
-#![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
+//! An entry of `ottla-log-sizes` is valid until its log is opened or another program has used the directory.
+#![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::Arc;

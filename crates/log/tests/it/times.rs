@@ -1,7 +1,7 @@
-//! Headers with wrong timestamps: some clients leave the maximum timestamp at 0 or -1. A leader
-//! computes it from the records, and older logs are repaired when they are opened.
+//! Batch headers with wrong timestamps: some clients leave the max timestamp at 0 or -1. The leader recomputes it from
+//! the records, and older logs are repaired when they are opened.
 
-#![allow(clippy::indexing_slicing, reason = "a test that cuts wrongly may panic")]
+#![allow(clippy::indexing_slicing, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,8 +27,7 @@ const CODECS: [Compression; 5] = [
 ];
 const END: LeaderEpoch = LeaderEpoch(0);
 
-/// A batch at `offset` whose records have these times, with `newest` as the maximum timestamp in
-/// its header.
+/// A batch at `offset` whose records have these timestamps, with `header_max` as the max timestamp in its header.
 fn batch(codec: Compression, times: &[i64], newest: i64, offset: u64) -> Bytes {
     let id = (ProducerId(offset), ProducerEpoch(0), Sequence(0));
     let mut builder =
@@ -48,8 +47,8 @@ fn append(log: &mut Log, batch: Bytes) -> Result<Timestamp, AppendError> {
     log.append(&prepared, END, at(NOW)).map(|info| info.max_timestamp)
 }
 
-/// Results that depend on timestamps: whether retention keeps the log, the offset of the newest
-/// record, and that of the first record from now on.
+/// The results that depend on timestamps: whether retention keeps every segment, the offset with the max timestamp, and
+/// the first offset at or after `NOW`.
 fn by_time(log: &mut Log) -> (bool, Option<u64>, Option<u64>) {
     let kept = log.expired_segments(at(NOW), log.end_offset()).expect("decides").is_empty();
     let newest = log.max_timestamp_offset().expect("reads").map(|found| found.offset.0);
@@ -66,8 +65,12 @@ fn the_largest_timestamp_is_that_of_the_records() {
             let told = append(&mut log, batch(codec, &[NOW, NOW + 7, NOW - 3], newest, 0));
             assert_eq!(told.expect("appends"), Timestamp(NOW + 7), "{codec:?}, {newest}");
             let stored = log.read_bytes(Offset(0), 1 << 20, log.end_offset()).expect("reads");
-            let stored = Batch::parse_checked(stored).expect("its checksum is right");
-            assert_eq!(stored.header().max_timestamp, Timestamp(NOW + 7), "as consumers see it");
+            let stored = Batch::parse_checked(stored).expect("valid CRC");
+            assert_eq!(
+                stored.header().max_timestamp,
+                Timestamp(NOW + 7),
+                "consumers see the corrected header"
+            );
             assert_eq!(by_time(&mut log), (true, Some(1), Some(0)), "{codec:?}, {newest}");
             // The producer's state expires after a day, and not earlier.
             assert_eq!(log.expire_producers(at(NOW + DAY)), 0);
@@ -94,8 +97,8 @@ fn limits_are_for_records_whatever_the_header_says() {
     }
 }
 
-/// A log of three segments from a leader that took over the clients' timestamps: an old record with
-/// a correct header, and recent ones whose headers say 1970 or have no time.
+/// A three-segment log from a leader that trusted the clients' headers: an old record with a correct header, and recent
+/// records whose headers have timestamp 0 or none.
 fn believed(codec: Compression, clean: bool) -> (SimStorage, Arc<LogConfig>) {
     let retention = Some(Duration::from_secs(3600));
     let config = LogConfig { segment_bytes: 150, index_interval_bytes: 1, retention, ..config() };
@@ -105,7 +108,11 @@ fn believed(codec: Compression, clean: bool) -> (SimStorage, Arc<LogConfig>) {
         log.append_given(batch(codec, &[time], newest, offset), at(NOW)).expect("appends");
     }
     assert_eq!(log.segment_count(), 3);
-    assert_eq!(by_time(&mut log), (false, Some(2), Some(1)), "a follower asks the records too");
+    assert_eq!(
+        by_time(&mut log),
+        (false, Some(2), Some(1)),
+        "a follower also uses the record timestamps"
+    );
     log.close().expect("closes");
     for (offset, (_, newest)) in (0_u64..).zip(headers) {
         let entry = [&newest.to_be_bytes()[..], &[0; 4]].concat();
@@ -114,7 +121,7 @@ fn believed(codec: Compression, clean: bool) -> (SimStorage, Arc<LogConfig>) {
     for at in 1..=3 {
         let name = format!("{at:020}.snapshot");
         let path = Path::new(DIR).join(&name);
-        let mut snapshot = storage.read_small(&path).expect("reads").expect("is there");
+        let mut snapshot = storage.read_small(&path).expect("reads").expect("file exists");
         for (entry, (_, newest)) in snapshot[10..].chunks_mut(46).zip(headers) {
             entry[26..34].copy_from_slice(&newest.to_be_bytes());
         }
@@ -147,7 +154,7 @@ fn a_log_whose_leader_believed_the_headers_heals() {
         let repeated = batch(codec, &[NOW], 0, 0).to_vec();
         let repeated = with_producer(repeated, 1);
         let prepared = config.prepare(repeated, AppendOrigin::Client, at(NOW)).expect("fine");
-        let info = log.append(&prepared, END, at(NOW)).expect("is known");
+        let info = log.append(&prepared, END, at(NOW)).expect("accepted as a duplicate");
         assert!(info.duplicate && info.base_offset == Offset(1), "{info:?}");
         assert_eq!(offsets(&mut log), [0, 1, 2]);
         // The repaired files are correct from now on.

@@ -1,11 +1,10 @@
 //! A partition written by Kafka 4.3.1 with aborted, committed and open transactions
-//! (`golden/kafka-4.3.1-transactions`): reads its indexes of aborted transactions, rebuilds them
-//! from the batches, and writes the same bytes.
+//! (`golden/kafka-4.3.1-transactions`). The tests read its transaction indexes, rebuild them from the batches, and
+//! write the same bytes.
 //!
-//! It was written by two transactional Java producers and a plain one, to a topic with
-//! `internal.segment.bytes=1000` and `index.interval.bytes=100`, and then shut down cleanly with a
-//! transaction open.
-#![allow(clippy::disallowed_methods, reason = "a test looks at the files itself")]
+//! Two transactional Java producers and a plain one wrote it, to a topic with `internal.segment.bytes=1000` and
+//! `index.interval.bytes=100`. The broker was then shut down cleanly with a transaction open.
+#![allow(clippy::disallowed_methods, reason = "the test inspects files directly")]
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -21,7 +20,7 @@ const FILES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/kafka-4.3.1-transactions/t-0");
 const END: u64 = 35;
 
-/// Damages the content of a file with this name.
+/// Corrupts the content of the file with the given name.
 type Damage = fn(&str, &mut Vec<u8>);
 
 fn config() -> Arc<LogConfig> {
@@ -31,7 +30,7 @@ fn config() -> Arc<LogConfig> {
 
 fn kafkas_files() -> BTreeMap<String, Vec<u8>> {
     let entries = std::fs::read_dir(FILES).expect("golden files").map(|entry| {
-        let entry = entry.expect("an entry");
+        let entry = entry.expect("directory entry");
         let content = std::fs::read(entry.path()).expect("reads");
         (entry.file_name().to_string_lossy().into_owned(), content)
     });
@@ -52,7 +51,7 @@ fn files_on(storage: &SimStorage) -> BTreeMap<String, Vec<u8>> {
     let entries = storage.list(Path::new(DIR)).expect("lists").into_iter();
     entries
         .map(|entry| {
-            let content = storage.read_small(&entry.path).expect("reads").expect("is there");
+            let content = storage.read_small(&entry.path).expect("reads").expect("file exists");
             (entry.name, content)
         })
         .collect()
@@ -64,13 +63,13 @@ fn batches(log: &mut Log) -> Vec<Batch> {
     let mut all = Vec::new();
     let mut from = log.log_start_offset();
     while from < log.end_offset() {
-        all.extend(Batches::new(bytes(log, from)).map(|batch| batch.expect("a batch")));
+        all.extend(Batches::new(bytes(log, from)).map(|batch| batch.expect("valid batch")));
         from = all.last().expect("progress").header().next_offset();
     }
     all
 }
 
-/// The aborted transactions according to the batches.
+/// Derives the aborted transactions from the batches, without the index.
 fn aborted_by_hand(batches: &[Batch]) -> Vec<AbortedTransaction> {
     let mut open: HashMap<ProducerId, Offset> = HashMap::new();
     let mut aborted = Vec::new();
@@ -84,10 +83,10 @@ fn aborted_by_hand(batches: &[Batch]) -> Vec<AbortedTransaction> {
             open.entry(producer_id).or_insert(header.base_offset);
             continue;
         }
-        let first_offset = open.remove(&producer_id).expect("what ends was open");
+        let first_offset = open.remove(&producer_id).expect("a marker ends an open transaction");
         let limits = DecompressLimits::default();
         let record = batch.records(&limits).expect("records").next().expect("one").expect("whole");
-        if ControlType::of(&record).expect("a marker") == ControlType::Abort {
+        if ControlType::of(&record).expect("valid marker") == ControlType::Abort {
             let last_offset = header.last_offset();
             let last_stable_offset =
                 open.values().copied().min().unwrap_or_else(|| last_offset.next());
@@ -105,7 +104,7 @@ fn the_index_says_what_the_batches_say() {
     assert_eq!(log.end_offset(), Offset(END));
     let expected = aborted_by_hand(&batches(&mut log));
     assert_eq!(expected.len(), 6);
-    let stable = log.first_unstable_offset(log.end_offset()).expect("one is open");
+    let stable = log.first_unstable_offset(log.end_offset()).expect("one transaction is open");
     for (from, end) in
         (0..stable.0).flat_map(|from| (from + 1..=stable.0).map(move |end| (from, end)))
     {
@@ -126,7 +125,7 @@ fn recovery_makes_the_index_anew() {
         ("lost", false, |_, content| content.clear()),
         ("stale", false, |_, content| content.iter_mut().for_each(|byte| *byte ^= 1)),
         ("longer", false, |_, content| content.extend_from_within(34..68)),
-        ("of an impossible length", true, |name, content| {
+        ("invalid length", true, |name, content| {
             if name.starts_with("00000000000000000015") {
                 content.truncate(33);
             }
@@ -184,15 +183,19 @@ fn a_truncation_takes_the_index_along() {
         let left: Vec<_> =
             all.iter().filter(|batch| batch.header().next_offset() <= end).cloned().collect();
         let expected = aborted_by_hand(&left);
-        assert_eq!(log.aborted_between(Offset(0), end).expect("reads"), expected, "cut at {cut}");
-        // The log continues from there, and has the same end.
+        assert_eq!(
+            log.aborted_between(Offset(0), end).expect("reads"),
+            expected,
+            "truncated at {cut}"
+        );
+        // Appending the remaining batches restores the full index.
         for batch in all.iter().skip(left.len()) {
             log.append_given(batch.bytes().clone(), at(0)).expect("fits");
         }
         log.close().expect("closes");
         let (mut again, _) = reopen(&storage, &config(), true, 0);
         let got = again.aborted_between(Offset(0), Offset(END)).expect("reads");
-        assert_eq!(got, aborted_by_hand(&all), "cut at {cut}");
+        assert_eq!(got, aborted_by_hand(&all), "truncated at {cut}");
     }
 }
 
@@ -207,7 +210,9 @@ fn a_marker_behind_the_high_watermark_decides_nothing_yet() {
         .take(3)
         .cloned()
         .collect();
-    let [first, .., marker] = &transactional[..] else { panic!("a transaction of two records") };
+    let [first, .., marker] = &transactional[..] else {
+        panic!("expected a transaction with two records and a marker")
+    };
     assert!(marker.header().attributes.is_control());
     for batch in &transactional {
         log.append_given(batch.bytes().clone(), at(0)).expect("fits");
@@ -217,5 +222,5 @@ fn a_marker_behind_the_high_watermark_decides_nothing_yet() {
     assert_eq!(log.first_open_transaction(), None);
     assert_eq!(log.first_unstable_offset(at_marker), open_at);
     assert_eq!(log.first_unstable_offset(at_marker.next()), None);
-    assert_eq!(log.first_unstable_offset(at_marker), None, "a high watermark does not go back");
+    assert_eq!(log.first_unstable_offset(at_marker), None, "the high watermark never decreases");
 }

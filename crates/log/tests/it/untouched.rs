@@ -1,4 +1,4 @@
-//! A recovery that finds damage which it must not repair has changed, created and removed nothing.
+//! A recovery that finds corruption that it must not repair leaves the directory unchanged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 use crate::common::{DIR, at, client, config, create, partition};
 
-/// Batches of one record each, several to a segment.
+/// Number of single-record batches; each segment holds several.
 const BATCHES: u64 = 40;
 
 fn path(name: &str) -> PathBuf {
@@ -17,11 +17,11 @@ fn path(name: &str) -> PathBuf {
 }
 
 fn copy(storage: &SimStorage, from: &str, to: &str) {
-    let content = storage.read_small(&path(from)).expect("reads").expect("is there");
+    let content = storage.read_small(&path(from)).expect("reads").expect("file exists");
     storage.create(&path(to)).expect("creates").write_at(&[&content], 0).expect("writes");
 }
 
-/// A log in whose directory a recovery has work of every kind. Returns the first offsets of its segments, too.
+/// A log whose directory needs every kind of recovery work. Also returns the base offsets of its segments.
 fn busy() -> (SimStorage, Vec<u64>) {
     let (storage, mut log) = create(LogConfig { segment_bytes: 500, ..config() });
     for number in 0..BATCHES {
@@ -37,12 +37,12 @@ fn busy() -> (SimStorage, Vec<u64>) {
         .collect();
     assert!(bases.len() > 5, "{bases:?}");
     let name =
-        |at: usize, suffix: &str| format!("{:020}{suffix}", bases.get(at).expect("a segment"));
-    // An index that is missing, one of a wrong length, and one without records.
+        |at: usize, suffix: &str| format!("{:020}{suffix}", bases.get(at).expect("segment exists"));
+    // A missing index, an index with an invalid length, and an orphaned index.
     storage.remove_file(&path(&name(1, ".index"))).expect("removes");
     storage.open(&path(&name(2, ".timeindex"))).expect("opens").set_len(5).expect("cuts");
     copy(&storage, &name(0, ".index"), "00000000000000009999.index");
-    // A file of a removed segment, a compaction to finish, and a snapshot behind the end.
+    // A file of a deleted segment, an unfinished compaction swap, and a snapshot beyond the log end offset.
     copy(&storage, &name(0, ".log"), &name(0, ".log.deleted"));
     for suffix in [".log", ".index", ".timeindex"] {
         copy(&storage, &name(3, suffix), &name(3, &format!("{suffix}.swap")));
@@ -84,11 +84,11 @@ fn damage_for_the_operator_leaves_every_byte_in_place() {
     };
     let last = busy().1.len() - 1;
     let cases = [
-        ("a record before the recovery point", spoil(4, 70), false, BATCHES),
-        ("a record, and segments follow", spoil(last - 1, 70), false, 0),
-        ("a record, and batches follow", spoil(last, 70), false, 0),
-        ("a header, found when epochs are read", spoil(4, 8), true, BATCHES),
-        ("records that are gone", busy().0, true, BATCHES + 1),
+        ("corrupt record before the recovery point", spoil(4, 70), false, BATCHES),
+        ("corrupt record followed by segments", spoil(last - 1, 70), false, 0),
+        ("corrupt record followed by batches", spoil(last, 70), false, 0),
+        ("corrupt header found while rebuilding epochs", spoil(4, 8), true, BATCHES),
+        ("missing records", busy().0, true, BATCHES + 1),
     ];
     for (what, storage, clean, recovery_point) in cases {
         let before = everything(&storage);

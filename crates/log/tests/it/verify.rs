@@ -1,5 +1,5 @@
-//! Results of `verify` for intact logs, and for logs with one wrong byte.
-#![allow(clippy::disallowed_methods, reason = "a test looks at the files itself")]
+//! Results of `verify` for intact logs, and for logs with one corrupt byte.
+#![allow(clippy::disallowed_methods, reason = "the test inspects files directly")]
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ fn files(storage: &SimStorage, suffix: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// The disk with one changed byte in a file.
+/// A copy of the disk in which one byte of a file is XORed with `mask`.
 fn with_byte(storage: &SimStorage, path: &Path, place: u64, mask: u8) -> SimStorage {
     let storage = storage.crash(CrashMode::Everything);
     let file = storage.open(path).expect("opens");
@@ -62,7 +62,7 @@ fn kafkas_own_directories_are_whole() {
     let mut partitions = 0;
     for release in ["kafka-4.3.1", "kafka-4.3.1-transactions"] {
         for entry in std::fs::read_dir(golden.join(release)).expect("golden files") {
-            let dir = entry.expect("an entry").path();
+            let dir = entry.expect("directory entry").path();
             if dir.is_dir() {
                 let mut pace = |_| ControlFlow::Continue(());
                 let seen = verify(&FsStorage::default(), &dir, &mut pace).expect("reads");
@@ -84,7 +84,7 @@ fn any_byte_of_a_batch_that_is_wrong_is_found() {
     // All batches have the same size.
     let batch = log.size_bytes() as u64 / log.end_offset().0;
     for path in files(&storage, ".log") {
-        let len = storage.open(&path).expect("opens").len().expect("a length");
+        let len = storage.open(&path).expect("opens").len().expect("file length");
         for place in 0..len {
             let spoilt = with_byte(&storage, &path, place, 0x41);
             let found = !look(&spoilt).findings.is_empty();
@@ -97,8 +97,8 @@ fn any_byte_of_a_batch_that_is_wrong_is_found() {
 #[test]
 fn a_torn_tail_is_told_from_damage() {
     let (storage, log) = closed();
-    let last = files(&storage, ".log").pop().expect("a segment");
-    let len = storage.open(&last).expect("opens").len().expect("a length");
+    let last = files(&storage, ".log").pop().expect("segment exists");
+    let len = storage.open(&last).expect("opens").len().expect("file length");
     let torn = storage.crash(CrashMode::Everything);
     torn.open(&last).expect("opens").set_len(len - 1).expect("cuts");
     let problems = |disk: &SimStorage| -> Vec<Problem> {
@@ -119,8 +119,7 @@ fn a_torn_tail_is_told_from_damage() {
 fn an_offset_that_is_wrong_is_damage_where_it_stands() {
     let (storage, log) = closed();
     let batch = log.size_bytes() as u64 / log.end_offset().0;
-    // The second batch of the first segment seems to be 65,536 records later. The batches after it
-    // are intact.
+    // Add 65,536 to the base offset of the second batch in the first segment. The batches after it are intact.
     let first = files(&storage, ".log").swap_remove(0);
     let seen = look(&with_byte(&storage, &first, batch + 5, 1));
     assert_eq!((seen.lost_from(), seen.findings.len()), (Some(Offset(0)), 1), "{seen:?}");
@@ -134,7 +133,7 @@ fn what_was_derived_is_compared_with_the_batches() {
     // Changed bytes: a position, a timestamp, the checksum of a snapshot, and the first epoch's
     // offset.
     let epochs = PathBuf::from(DIR).join("leader-epoch-checkpoint");
-    let text = storage.read_small(&epochs).expect("reads").expect("is there");
+    let text = storage.read_small(&epochs).expect("reads").expect("file exists");
     let spoils = [
         (first(".index"), 7, 1),
         (first(".timeindex"), 7, 0x1f),
@@ -148,7 +147,11 @@ fn what_was_derived_is_compared_with_the_batches() {
         assert!(found.iter().all(|f| f.problem.remedy() == Remedy::Rebuild));
     }
     storage.remove_file(&first(".index")).expect("removes");
-    assert_eq!(look(&storage).findings.len(), 1, "an index of a closed segment is missing");
+    assert_eq!(
+        look(&storage).findings.len(),
+        1,
+        "the missing index of an inactive segment is reported"
+    );
 }
 
 #[test]
@@ -162,7 +165,7 @@ fn what_was_derived_is_made_anew() {
     }
     let seen = look(&storage);
     assert!(!seen.findings.is_empty() && seen.lost_from().is_none(), "{seen:?}");
-    assert_eq!(log.mend_indexes(&seen).expect("mends"), 1, "both are of one segment");
+    assert_eq!(log.mend_indexes(&seen).expect("mends"), 1, "both indexes belong to one segment");
     assert_eq!(look(&storage).findings, []);
 
     let ends = |log: &Log| [0, 1, 2].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
@@ -194,26 +197,26 @@ fn a_scrub_reads_what_is_closed_and_forgets_what_has_gone() {
     };
     fill(&mut log, 3);
     log.flush().expect("flushes");
-    assert!(log.prepare_scrub().is_none(), "a segment that grows is left alone");
+    assert!(log.prepare_scrub().is_none(), "the active segment is not scrubbed");
     fill(&mut log, 20);
-    assert!(log.prepare_scrub().is_none(), "so is what is not on disk");
+    assert!(log.prepare_scrub().is_none(), "unflushed segments are not scrubbed");
     log.flush().expect("flushes");
     let closed = log.segment_count() as u64 - 1;
 
-    // Damage the second of the closed segments.
+    // Corrupt the second inactive segment.
     let path = files(&storage, ".log").swap_remove(1);
     let file = storage.open(&path).expect("opens");
     file.write_at(&[b"?"], 66).expect("writes");
     let mut pace = |_| ControlFlow::Continue(());
-    let job = log.prepare_scrub().expect("closed segments");
+    let job = log.prepare_scrub().expect("inactive segments exist");
     let seen = job.run(&mut pace).expect("reads");
     let seen = log.complete_scrub(job, seen);
     assert_eq!((seen.findings.len(), seen.segments), (1, closed));
     assert_eq!((&seen.findings[0].path, seen.findings[0].position), (&path, 0));
 
-    // Deleted segments are not damage, whether they are deleted before or after they were read.
+    // Deleted segments are not reported as corrupt, whether they are deleted before or after they are read.
     let (before, after) =
-        (log.prepare_scrub().expect("a job"), log.prepare_scrub().expect("a job"));
+        (log.prepare_scrub().expect("scrub job"), log.prepare_scrub().expect("scrub job"));
     let read = before.run(&mut pace).expect("reads");
     let end = log.end_offset();
     log.delete_records(Offset(15), end).expect("deletes");

@@ -1,8 +1,7 @@
-//! SCRAM credentials in the first records of a cluster: `--add-scram` of `kafka-storage format`.
+//! SCRAM credentials in the bootstrap records: the `--add-scram` option of `kafka-storage format`.
 //!
-//! An argument is `MECHANISM=[name=...,password=...]`, or has `salt` and `saltedpassword` in base64 in
-//! place of the password; `salt` and `iterations` are optional beside a password. Source: Kafka's
-//! `ScramParser`.
+//! The argument is `MECHANISM=[name=...,password=...]`, or has base64 `salt` and `saltedpassword` instead of the
+//! password. With a password, `salt` and `iterations` are optional. Source: Kafka's `ScramParser`.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ use super::Bootstrap;
 use crate::image::{ScramCredential, ScramMechanism};
 use crate::record::Record;
 
-/// Accepts what Java's decoder accepts.
+/// As lenient as Java's base64 decoder.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -24,19 +23,21 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// Why an `--add-scram` argument is refused. The texts are those of Kafka's tool, except that they
-/// have no part of the argument that may belong to a password.
+/// Why an `--add-scram` argument is rejected. The messages match those of Kafka's tool, but omit any part of the
+/// argument that may belong to a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ScramArgumentError {
-    /// The cluster starts with an older metadata version.
+    /// The initial metadata version does not support SCRAM.
     #[error("SCRAM is only supported in metadata.version 3.5-IV2 or later.")]
     OldVersion,
     /// There is no equals sign after the mechanism.
     #[error("Failed to find equals sign in SCRAM argument")]
     NoEqualsSign,
-    /// There is no such mechanism.
-    #[error("The add-scram mechanism is not supported. There are SCRAM-SHA-256 and SCRAM-SHA-512.")]
+    /// The mechanism is unknown.
+    #[error(
+        "The add-scram mechanism is not supported. Supported mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512."
+    )]
     Mechanism,
     /// The configuration does not begin with a bracket.
     #[error("Expected configuration string to start with [")]
@@ -44,28 +45,28 @@ pub enum ScramArgumentError {
     /// The configuration does not end with a bracket.
     #[error("Expected configuration string to end with ]")]
     End,
-    /// A part of the configuration is not `name=value`.
-    #[error("No equals sign found in SCRAM component; values cannot have commas")]
+    /// A component of the configuration is not `name=value`.
+    #[error("No equals sign found in SCRAM component; values cannot contain commas")]
     Component,
-    /// A required part is missing.
+    /// A required component is missing.
     #[error("You must supply {0} to add-scram")]
     Missing(&'static str),
     /// The salt is not base64.
-    #[error("Failed to decode given salt: it is no base64")]
+    #[error("Failed to decode given salt: invalid base64")]
     Salt,
     /// The salted password is not base64.
-    #[error("Failed to decode given saltedPassword: it is no base64")]
+    #[error("Failed to decode given saltedPassword: invalid base64")]
     SaltedPassword,
-    /// The number of iterations is not a number.
+    /// The iteration count is not a number.
     #[error("Failed to parse iterations count: {0}")]
     Iterations(String),
-    /// There are too few or too many iterations.
+    /// The iteration count is out of range.
     #[error("The 'iterations' value must be {0} for add-scram using {name}", name = .1.name())]
     IterationsRange(&'static str, ScramMechanism),
-    /// There are other parts.
+    /// The configuration has unknown components.
     #[error(
-        "Unknown SCRAM configurations: there are name, salt, iterations, password and \
-         saltedpassword, and values cannot have commas"
+        "Unknown SCRAM configurations: valid keys are name, salt, iterations, password and saltedpassword, and \
+         values cannot contain commas"
     )]
     Unknown,
     /// The password is empty.
@@ -74,8 +75,8 @@ pub enum ScramArgumentError {
 }
 
 impl Bootstrap {
-    /// Adds the user of an `--add-scram` argument. `salt` are random bytes, for a password without a
-    /// salt.
+    /// Adds the user from an `--add-scram` argument. `salt` must be random; it is used if the argument has a password
+    /// but no salt.
     pub fn add_scram(&mut self, argument: &str, salt: [u8; 16]) -> Result<(), ScramArgumentError> {
         if !self.metadata_version().scram() {
             return Err(ScramArgumentError::OldVersion);
@@ -117,7 +118,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     let salt = given_salt.map_or_else(|| Bytes::copy_from_slice(&salt), Bytes::from);
     let salted = match (password, salted) {
         (Some(""), _) => return Err(E::Empty),
-        // A password counts more than a salted one.
+        // A password takes precedence over a salted password.
         (Some(password), _) => {
             mechanism.salted_password(&Secret::from(password), &salt, iterations.unsigned_abs())
         }
@@ -133,9 +134,9 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     Ok(Record::new(credential.to_record(mechanism, name)))
 }
 
-/// The parts of a configuration by name; of equal names the last counts.
+/// Parses the components of a configuration by name; the last duplicate wins.
 fn components(config: &str) -> Result<BTreeMap<&str, &str>, ScramArgumentError> {
-    // As in Java, empty parts at the end do not count.
+    // As in Java, trailing empty components are ignored.
     let parts = config.trim_end_matches(',').split(',');
     let pairs = parts.map(|part| {
         let (name, value) = part.split_once('=').ok_or(ScramArgumentError::Component)?;
@@ -164,7 +165,7 @@ mod tests {
         Ok(UserScramCredentialRecord::clone(record))
     }
 
-    /// The keys are what Kafka 4.3.1 wrote.
+    /// The expected keys were written by Kafka 4.3.1.
     #[test]
     fn a_salted_password_is_taken() {
         let argument =
@@ -182,7 +183,7 @@ mod tests {
         let record = added(" SCRAM-SHA-256=[name=alice,password=alice-secret] ").unwrap();
         assert_eq!((record.mechanism, record.iterations), (1, 4096));
         assert_eq!(&record.salt[..], SALT);
-        // The salt that Kafka 4.3.1 drew, and the beginning of the keys that it wrote.
+        // A salt that Kafka 4.3.1 generated, and the first bytes of the keys that it wrote.
         let salt = "MTd3YjA4MjJwb3ZtNGE1aGlwemhleWJpbnI=";
         let record =
             added(&format!("SCRAM-SHA-256=[name=alice,salt={salt},password=alice-secret,]"));

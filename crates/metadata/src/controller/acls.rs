@@ -1,7 +1,7 @@
-//! Creating ACLs, and deleting those that filters choose.
+//! Creates ACLs, and deletes ACLs that match filters.
 //!
-//! Source: Kafka's `AclControlManager`. Which client may do this is decided by the handler of the
-//! request, and what an ACL means by the authorizers of the brokers.
+//! Source: Kafka's `AclControlManager`. The request handler authorizes the client, and the brokers' authorizers
+//! interpret the ACLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::image::security::codes::{self, ANY};
 use crate::image::{Acl, AclFilter};
 
 impl Op<'_> {
-    /// CreateAcls: each valid ACL is created, unless it exists.
+    /// CreateAcls: creates each valid ACL that does not exist yet.
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Response {
         let results = acls.into_iter().map(|acl| {
             check_acl(&acl)?;
@@ -38,8 +38,7 @@ impl Op<'_> {
         }
     }
 
-    /// DeleteAcls. An ACL that several filters choose is deleted once, and is in each of their
-    /// results.
+    /// DeleteAcls. An ACL that matches several filters is deleted once, and appears in the result of each.
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Result<Response, ApiError> {
         let mut chosen = BTreeSet::new();
         let mut results = Vec::with_capacity(filters.len());
@@ -73,7 +72,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 }
 
 fn check_acl(acl: &Acl) -> Outcome {
-    // Kafka's name of a code that a filter may have, but an ACL may not.
+    // Kafka's name for a code that is invalid in an ACL, although it may be valid in a filter.
     let name = |code: i8| if code == ANY { "ANY" } else { "UNKNOWN" };
     if !codes::RESOURCE_TYPES.contains(&acl.resource_type) {
         return Err(invalid(format!("Invalid resourceType {}", name(acl.resource_type))));

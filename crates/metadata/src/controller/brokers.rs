@@ -17,14 +17,14 @@ use crate::generated::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};
 use crate::image::{BrokerRegistration, ControllerRegistration};
 use crate::record::Record;
 
-/// The event that partitions must react to.
+/// The broker event that triggers leader and ISR changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cause {
-    /// The broker leaves every ISR: it was fenced, shuts down, or lost a directory.
+    /// The broker leaves the ISR: it was fenced, is shutting down, or lost a log directory.
     Leaves(NodeId),
-    /// The broker stopped uncleanly and may have lost records that were not flushed (KIP-966).
+    /// The broker shut down uncleanly and may have lost unflushed records (KIP-966).
     StoppedUncleanly(NodeId),
-    /// The broker can be a leader again.
+    /// The broker was unfenced and can lead again.
     Returns(NodeId),
 }
 
@@ -155,7 +155,7 @@ impl Op<'_> {
         Ok(())
     }
 
-    /// Removes a broker from its leaderships and ISRs, because a new process has its id now.
+    /// Removes a broker from its leaderships and ISRs, because a new incarnation has registered with its id.
     fn clean_up_after(&mut self, node: NodeId, clean: bool) {
         let in_isr = self.image.indexes().in_isr(node);
         if clean || !self.image.elr_enabled() {
@@ -255,7 +255,7 @@ impl Op<'_> {
         let in_isr = self.image.indexes().in_isr(node);
         self.update_leaders_and_isrs(Cause::Leaves(node), in_isr);
         self.change_registration(node, epoch, 0, |record| record.fenced = 1);
-        assert!(!self.image.indexes().leads(node), "a fenced broker leads nothing");
+        assert!(!self.image.indexes().leads(node), "a fenced broker must not lead any partition");
     }
 
     fn unfence(&mut self, node: NodeId, epoch: BrokerEpoch) {
@@ -323,7 +323,7 @@ impl Op<'_> {
         self.push(Record::versioned(record, version));
     }
 
-    /// Updates the leaders and ISRs of the partitions after `cause`.
+    /// Updates the leaders and ISRs of `partitions` after a broker event.
     pub(super) fn update_leaders_and_isrs(
         &mut self,
         cause: Cause,

@@ -1,9 +1,9 @@
-//! The next state of one partition: its leader, ISR and eligible leader replicas.
+//! Computes the next state of one partition: its leader, ISR and eligible leader replicas (ELR).
 //!
-//! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Order of election: the current leader if
-//! it may stay, the first in-sync replica that may lead, an eligible replica if the ISR is empty,
-//! the last known leader if both are empty and it has reported no log for a
-//! [recovery](super::recovery), and any live replica only if unclean elections are allowed.
+//! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Election order: the current leader if it is still acceptable;
+//! the first acceptable in-sync replica; an ELR member if the ISR is empty; the last known leader if both are empty and
+//! it has not reported its log for [unclean recovery](super::recovery); and any live replica, but only if unclean
+//! elections are enabled.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +15,19 @@ use crate::image::topic::{NO_LEADER, NO_LEADER_CHANGE, raw_nodes};
 use crate::image::{LeaderRecovery, PartitionState};
 use crate::record::Record;
 
-/// Kind of an election.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Election {
     /// Prefers the first replica.
     Preferred,
-    /// Any replica that is in sync or eligible.
+    /// Any replica in the ISR or ELR.
     #[default]
     Online,
-    /// As `Online`, or else any live replica.
+    /// Like `Online`, but falls back to any live replica.
     Unclean,
 }
 
-/// A requested change of one partition.
+/// Builds the record for a requested change to one partition.
 pub(super) struct Change<'a> {
     state: &'a PartitionState,
     topic: TopicId,
@@ -35,31 +35,31 @@ pub(super) struct Change<'a> {
     pub(super) election: Election,
     pub(super) isr: Vec<NodeId>,
     pub(super) recovery: LeaderRecovery,
-    /// A broker that may have lost records that were not flushed.
+    /// A broker that shut down uncleanly and may have lost unflushed records.
     pub(super) unclean: Option<NodeId>,
-    /// A replica that was assigned to a directory.
+    /// A replica and the directory that it is being assigned to.
     pub(super) directory: Option<(NodeId, DirectoryId)>,
     pub(super) replicas: Vec<NodeId>,
     pub(super) removing: Vec<NodeId>,
     pub(super) adding: Vec<NodeId>,
     elr: Vec<NodeId>,
-    /// Whether the history restarts with the log of the only member of `isr`.
+    /// Whether unclean recovery made the log of the only member of `isr` authoritative, which clears the ELR.
     restarts: bool,
 }
 
-/// Which replicas may lead, for one change.
+/// Overrides which brokers are acceptable leaders, for one change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Acceptable {
     /// Excludes a broker that is being fenced or shut down.
     pub(super) not: Option<NodeId>,
-    /// Excludes a broker that lost records that were not flushed.
+    /// Excludes a broker that may have lost unflushed records.
     pub(super) nor: Option<NodeId>,
-    /// Includes a broker that is being unfenced, although it still counts as fenced.
+    /// Includes a broker that is being unfenced, although the image still shows it as fenced.
     pub(super) also: Option<NodeId>,
 }
 
 impl<'a> Change<'a> {
-    /// Starts without changes.
+    /// Creates a builder with no changes.
     pub(super) fn new(
         state: &'a PartitionState,
         topic: TopicId,
@@ -82,12 +82,12 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Makes a replica of a partition without a leader the only one that is in sync or eligible.
+    /// Makes `node` the only ISR member of a leaderless partition, and clears the ELR.
     pub(super) fn restart_with(&mut self, node: NodeId, recovery: LeaderRecovery) {
         (self.isr, self.recovery, self.restarts) = (vec![node], recovery, true);
     }
 
-    /// The record that makes the change, `None` if nothing changes.
+    /// Builds the change record; `None` if nothing changes.
     pub(super) fn build(mut self, op: &Op<'_>, acceptable: Acceptable) -> Option<Record> {
         let elr_enabled = op.image.elr_enabled();
         let mut record = PartitionChangeRecord {
@@ -107,7 +107,7 @@ impl<'a> Change<'a> {
                 && (Some(node) == acceptable.also || op.image.is_active(node))
                 && op.image.broker(node).is_some_and(|broker| {
                     let dir = self.state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
-                    // The replica was in a lost directory and is in an online one now.
+                    // The replica's directory may be lost, but this change assigns it to an online one.
                     let found = self
                         .directory
                         .is_some_and(|(put, dir)| put == node && broker.has_online_dir(dir));
@@ -174,13 +174,13 @@ impl<'a> Change<'a> {
         self.elr = candidates
             .into_iter()
             .filter(|node| !self.isr.contains(node) && Some(*node) != self.unclean)
-            // A replica that was removed by a reassignment will soon be deleted.
+            // A replica that a reassignment removed is about to be deleted.
             .filter(|node| self.replicas.contains(node))
             .collect();
     }
 
-    /// Elects a leader, if necessary and allowed the `last_known` one; the second value is whether it
-    /// may lack committed records.
+    /// Elects a leader, falling back to the last known leader if `last_known` is set. The second value is true if the
+    /// election is unclean, so that the leader may lack committed records.
     fn elect(&self, last_known: bool, may_lead: &dyn Fn(NodeId) -> bool) -> (Option<NodeId>, bool) {
         let in_sync = |node: &NodeId| {
             let known = self.isr.contains(node);

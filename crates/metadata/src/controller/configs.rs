@@ -1,7 +1,7 @@
-//! Dynamic configs of topics, brokers, all brokers, groups and client metrics subscriptions.
+//! Dynamic configs: topic, per-broker, cluster-wide default, group and client metrics configs.
 //!
-//! Source: Kafka's `ConfigurationControlManager` and `ControllerConfigurationValidator`.
-//! [`super::ConfigRules`] defines which values are valid.
+//! Source: Kafka's `ConfigurationControlManager` and `ControllerConfigurationValidator`. [`super::ConfigRules`] defines
+//! which values are valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ impl Op<'_> {
             .collect()
     }
 
-    /// Records that change the configs of one resource; `created` if it does not exist yet.
+    /// Builds the records that alter the configs of one resource. `created` is true if the resource is being created.
     pub(super) fn altered_config(
         &self,
         resource: &ConfigResource,
@@ -173,7 +173,7 @@ impl Op<'_> {
         forwarded: bool,
     ) -> Outcome {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidConfig, text);
-        // In Kafka the broker checks its own values, and returns another error (KAFKA-13609).
+        // In Kafka the broker validates its own configs, and returns a different error code (KAFKA-13609).
         let unusable = |error: ApiError| match resource.kind {
             ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
             _ => error,
@@ -204,7 +204,7 @@ impl Op<'_> {
         if created { Ok(()) } else { self.check_exists(resource) }
     }
 
-    /// Refuses changes of configs that eligible leader replicas and cordoned directories depend on.
+    /// Returns an error message if a change to a config that ELR or cordoned directories depend on is not allowed.
     fn forbidden(
         &self,
         resource: &ConfigResource,
@@ -266,8 +266,8 @@ impl Op<'_> {
         }
     }
 
-    /// Sets the configs that eligible leader replicas require: the default of all brokers must have
-    /// a min.insync.replicas, and no single broker may have one.
+    /// Sets the configs that ELR requires: min.insync.replicas must have a cluster-wide default and no per-broker
+    /// override.
     pub(super) fn prepare_elr(&mut self) {
         let set = |name: &str, value: Option<String>| {
             Record::new(ConfigRecord {

@@ -1,7 +1,6 @@
-//! The controller's frame: becomes active, accepts requests, batches records and releases
-//! responses.
+//! The controller's core: activates, accepts requests, batches records and releases responses.
 //!
-//! The other files of this directory handle the requests.
+//! The sibling modules handle the individual requests.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -26,65 +25,65 @@ use crate::generated::{
 use crate::image::{ClusterImage, ConfigKind};
 use crate::record::Record;
 
-/// Most bytes of record values in one batch: Kafka's `MAX_BATCH_SIZE_BYTES` with some space left.
+/// Maximum total size of the record values in one batch: Kafka's `MAX_BATCH_SIZE_BYTES` minus some headroom.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024 - 64 * 1024;
-/// Pause between two parts of a periodic election that is too large for one operation.
+/// Delay between two rounds of a periodic task that is too large for one operation.
 const MORE_WORK_DELAY: Duration = Duration::from_millis(10);
 
-/// The state with which a controller becomes active, after its node was elected leader of the
-/// quorum and the first batch of its epoch is committed.
+/// The state with which a controller becomes active, once its node is the quorum leader and the first batch of its
+/// epoch is committed.
 #[derive(Clone, Debug)]
 pub struct Activation {
-    /// Epoch of the leadership.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// All committed metadata; the log has no uncommitted records.
     pub image: ClusterImage,
     /// Offset of the next record.
     pub next_offset: Offset,
-    /// The first records of a cluster that has no metadata yet.
+    /// The bootstrap records, for a cluster that has no metadata yet.
     pub bootstrap: Bootstrap,
     /// Level of `kraft.version`.
     pub kraft_version: i16,
-    /// Brokers whose process is known to be dead: the previous process of a combined node. Its
-    /// successor can register without waiting for the end of its session.
+    /// Brokers whose process is known to be dead: the previous incarnation of a combined node. The new incarnation can
+    /// register without waiting for the old session to expire.
     pub dead: Vec<NodeId>,
 }
 
 /// Records to append as one batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
-    /// Epoch in which they were created; they must not be appended in another.
+    /// The epoch in which the records were created; they must not be appended in any other.
     pub epoch: LeaderEpoch,
     /// Offset that the first record must have, because broker epochs are derived from it.
     pub base_offset: Offset,
-    /// Values of the records; keys are null.
+    /// The record values; the keys are null.
     pub values: Vec<Bytes>,
 }
 
-/// Something that the caller must do.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Append this batch. If that fails, resign and become active again.
+    /// Append this batch. If that fails, resign and activate again.
     Propose(Proposal),
     /// Send a response.
     Respond {
-        /// The request.
+        /// Identifies the request.
         token: Token,
-        /// The answer.
+        /// The response.
         response: Response,
     },
 }
 
-/// Figures for metrics.
+/// Controller statistics, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Whether it is the active controller.
+    /// Whether this is the active controller.
     pub active: bool,
     /// Requests whose records are not committed yet.
     pub waiting: usize,
-    /// Number of requests so far.
+    /// Total number of requests.
     pub requests: u64,
-    /// Broker sessions that ended without heartbeats.
+    /// Number of broker sessions that expired because heartbeats stopped.
     pub expired_sessions: u64,
 }
 
@@ -108,7 +107,7 @@ struct Active {
     image: ClusterImage,
     next: Offset,
     committed: Offset,
-    /// Batches that are full, in order; proposed before `batch`.
+    /// Full batches, in order; they are proposed before `batch`.
     full: VecDeque<Proposal>,
     batch: Batch,
     waiting: VecDeque<Waiting>,
@@ -121,14 +120,14 @@ struct Active {
     next_token_check: Option<MonoTime>,
 }
 
-/// The controller. See the module's description.
+/// The controller state machine. See the module documentation.
 pub struct Controller {
     config: ControllerConfig,
     rules: Box<dyn ConfigRules>,
     rng: Rng,
-    /// Voters of a static quorum, which must be registered before a feature level changes.
+    /// Voters of a static quorum; all must be registered before a feature level can change.
     static_voters: Vec<NodeId>,
-    /// For the lifetimes of delegation tokens.
+    /// Wall-clock time, for delegation token lifetimes.
     wall: WallTime,
     idle_records_paused: bool,
     active: Option<Active>,
@@ -138,7 +137,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller that is not active.
+    /// Creates an inactive controller.
     pub fn new(config: ControllerConfig, rules: Box<dyn ConfigRules>) -> Self {
         let rng = Rng::new(config.seed);
         Self {
@@ -181,38 +180,38 @@ impl Controller {
         self.static_voters = voters;
     }
 
-    /// Sets the wall clock, before a request or a timeout is handled. Only delegation tokens need it.
+    /// Sets the wall-clock time; call it before handling a request or a timeout. Only delegation tokens need it.
     pub fn set_wall_time(&mut self, now: WallTime) {
         self.wall = now;
     }
 
-    /// Notes that the quorum has appended control records after all proposed batches; the next
-    /// record follows them.
+    /// Skips the offsets of control records that the quorum appended after all proposed batches; the next record gets
+    /// offset `next`.
     pub fn skip_to(&mut self, next: Offset) {
         let Some(active) = &mut self.active else { return };
         let proposed = active.full.is_empty() && active.batch.values.is_empty();
-        assert!(proposed, "earlier records were not proposed yet");
-        assert!(active.next <= next, "an offset is used twice");
-        // They may be committed already, and no response waits for them.
+        assert!(proposed, "earlier records have not been proposed yet");
+        assert!(active.next <= next, "the next offset must not move backwards");
+        // The control records may already be committed, and no response depends on them.
         if active.committed == active.next {
             active.committed = next;
         }
         active.next = next;
     }
 
-    /// Notes a new finalized level of `kraft.version`.
+    /// Sets the finalized level of `kraft.version`.
     pub fn set_kraft_version(&mut self, level: i16) {
         if let Some(active) = &mut self.active {
             active.kraft_version = level;
         }
     }
 
-    /// Becomes active. Writes the bootstrap records if the log is empty, or aborts a metadata
-    /// transaction that the last leader left open.
+    /// Becomes the active controller. Writes the bootstrap records if the log is empty, or aborts a metadata
+    /// transaction that the previous leader left open.
     pub fn activate(&mut self, now: MonoTime, activation: Activation) {
-        assert!(self.active.is_none(), "an active controller is activated again");
+        assert!(self.active.is_none(), "the controller is already active");
         let Activation { epoch, image, next_offset, bootstrap, kraft_version, dead } = activation;
-        assert!(image.end() <= next_offset, "the image has read beyond the end of the log");
+        assert!(image.end() <= next_offset, "the image is ahead of the log end offset");
         let mut sessions = Sessions::new(self.config.session_timeout);
         for broker in image.brokers().values() {
             sessions.register(broker.id, broker.fenced);
@@ -241,11 +240,11 @@ impl Controller {
             op.first_records(&bootstrap);
             Ok(Response::Done)
         });
-        assert!(done.is_ok(), "the records of a bootstrap were refused");
+        assert!(done.is_ok(), "the bootstrap records were rejected");
     }
 
-    /// Stops being active: waiting requests are answered with NOT_CONTROLLER, and uncommitted
-    /// changes are dropped. Does nothing if not active.
+    /// Stops being the active controller: pending requests fail with NOT_CONTROLLER, and uncommitted changes are
+    /// dropped. Does nothing if not active.
     pub fn resign(&mut self) {
         let Some(active) = self.active.take() else { return };
         for waiting in active.waiting {
@@ -259,8 +258,8 @@ impl Controller {
         self.handle_within(now, request, &mut Allowance::default())
     }
 
-    /// As [`Self::handle`], for a client with a quota; what the request uses is subtracted from the
-    /// allowance.
+    /// Like [`Self::handle`], for a client with a controller mutation quota; the request's usage is charged to
+    /// `allowance`.
     pub fn handle_within(
         &mut self,
         now: MonoTime,
@@ -284,9 +283,10 @@ impl Controller {
             *allowance = op.allowance;
             response
         });
-        let active = self.active.as_mut().expect("deciding does not resign");
-        // Even a response without records waits for all earlier changes. A refusal, also one sent
-        // to this node, may be based on changes that are not committed and could still be lost.
+        let active =
+            self.active.as_mut().expect("the controller stays active while it handles a request");
+        // Even a response without records waits for all earlier changes to commit. A rejection, even one sent to this
+        // node, may be based on uncommitted changes that could still be lost.
         let end = active.next;
         let response = response.unwrap_or_else(Response::Refused);
         active.waiting.push_back(Waiting { end, token, response });
@@ -294,8 +294,8 @@ impl Controller {
         token
     }
 
-    /// Takes a broker's logs of partitions without a leader. Call it right before the broker's
-    /// heartbeat is handled, which elects leaders from them.
+    /// Stores a broker's log reports for leaderless partitions. Call it right before handling the broker's heartbeat,
+    /// which elects leaders based on them.
     pub fn report_logs(
         &mut self,
         now: MonoTime,
@@ -307,10 +307,10 @@ impl Controller {
         }
     }
 
-    /// Notes that everything below `end` is committed.
+    /// Marks everything below `end` as committed.
     pub fn committed(&mut self, end: Offset) {
         let Some(active) = &mut self.active else { return };
-        assert!(end <= active.next, "more is committed than was written");
+        assert!(end <= active.next, "the committed offset is beyond the next offset");
         active.committed = active.committed.max(end);
         self.release();
     }
@@ -327,8 +327,8 @@ impl Controller {
         others.into_iter().flatten().chain([active.next_unclean]).min()
     }
 
-    /// Handles timers: fences silent brokers, elects preferred leaders, removes expired tokens, writes
-    /// no-op records.
+    /// Runs expired timers: fences brokers whose session expired, elects preferred leaders, removes expired tokens and
+    /// writes no-op records.
     pub fn handle_timeout(&mut self, now: MonoTime) {
         while let Some(active) = &mut self.active {
             let Some((node, epoch)) = active.sessions.take_expired(now) else { break };
@@ -374,7 +374,7 @@ impl Controller {
         }
     }
 
-    /// Stops or resumes the no-op records that an idle controller writes.
+    /// Pauses or resumes the no-op records that an idle controller writes.
     pub fn pause_idle_records(&mut self, paused: bool) {
         self.idle_records_paused = paused;
     }
@@ -390,7 +390,7 @@ impl Controller {
         self.outputs.pop_front()
     }
 
-    /// Figures for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> Stats {
         Stats {
             active: self.active.is_some(),
@@ -400,14 +400,14 @@ impl Controller {
         }
     }
 
-    /// Runs an operation of the controller itself, which may be split into batches and cannot fail.
+    /// Runs an internal operation, which may be split across batches and cannot fail.
     fn run_own<T: Default>(&mut self, now: MonoTime, decide: impl FnOnce(&mut Op<'_>) -> T) -> T {
         let mut result = T::default();
         let done = self.run(now, MetadataVersion::LATEST, Split::Allowed, |op| {
             result = decide(op);
             Ok(Response::Done)
         });
-        assert!(done.is_ok(), "an operation of the controller's own was refused");
+        assert!(done.is_ok(), "an internal controller operation was rejected");
         result
     }
 
@@ -419,7 +419,7 @@ impl Controller {
         split: Split,
         decide: impl FnOnce(&mut Op<'_>) -> Result<Response, ApiError>,
     ) -> Result<Response, ApiError> {
-        let active = self.active.as_mut().expect("only an active controller decides");
+        let active = self.active.as_mut().expect("only the active controller runs operations");
         let mut op = Op {
             image: active.image.clone(),
             records: Vec::new(),
@@ -452,8 +452,8 @@ impl Controller {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));
             }
-            // Readers never see a part of it; if this controller fails in between, the next one
-            // aborts it.
+            // The transaction hides partial results from readers; if this controller fails midway, the next one aborts
+            // it.
             let name = Some("Large request".into());
             values.insert(0, encode(&Record::new(BeginTransactionRecord { name }))?);
             values.push(encode(&Record::new(EndTransactionRecord {}))?);
@@ -475,8 +475,7 @@ impl Controller {
 }
 
 impl Active {
-    /// Adds the records of an operation to the batch; they are split only if no single batch can
-    /// hold them.
+    /// Adds an operation's records to the batch; they are split only if they do not fit in a single batch.
     fn append(&mut self, values: Vec<Bytes>) {
         let bytes: usize = values.iter().map(Bytes::len).sum();
         let mut left = values.len();
@@ -495,7 +494,7 @@ impl Active {
         }
     }
 
-    /// Removes the current batch; `left` records of the same operation are not in it yet.
+    /// Takes the current batch; `left` records of the running operation have not been added yet.
     fn take_batch(&mut self, left: usize) -> Option<Proposal> {
         if self.batch.values.is_empty() {
             return None;
@@ -514,7 +513,7 @@ impl Batch {
 }
 
 impl Op<'_> {
-    /// Writes the first records of a new active controller.
+    /// Writes the activation records of a newly active controller.
     fn first_records(&mut self, bootstrap: &Bootstrap) {
         if self.image.in_transaction() {
             self.add(AbortTransactionRecord { reason: Some("Controller failover".into()) });
@@ -544,11 +543,13 @@ impl Op<'_> {
     }
 }
 
-/// Encodes the value of a record. A string in a request can be too long for a record; the client
-/// gets an error for that.
+/// Encodes a record value. A string in a request can be too long for a record, in which case the client gets an error.
 fn encode(record: &Record) -> Result<Bytes, ApiError> {
     let error = |error: ottla_codec::EncodeError| {
-        ApiError::new(ErrorCode::InvalidRequest, format!("A record cannot be written: {error}"))
+        ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("Failed to encode a metadata record: {error}"),
+        )
     };
     record.encode().map_err(error)
 }

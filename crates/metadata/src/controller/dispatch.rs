@@ -1,16 +1,16 @@
-//! Which function of an operation handles which request, and whether its records may be split.
+//! Dispatches each request to its handler, and decides whether its records may be split.
 
 use super::op::Op;
 use super::request::{ApiError, Request, Response};
 
-/// Whether the records of an operation may go into several batches.
+/// Whether an operation's records may be split across batches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Split {
-    /// No: all or nothing is written.
+    /// Atomic: the records must fit in one batch.
     Never,
-    /// No: all or nothing is written, as a metadata transaction if it is too large for one batch.
+    /// Atomic: the records are wrapped in a metadata transaction if they do not fit in one batch.
     Transaction,
-    /// Yes: the records are independent.
+    /// The records are independent and may be split.
     Allowed,
 }
 
@@ -47,8 +47,8 @@ impl Op<'_> {
     }
 }
 
-/// Whether the records of a request may be split. Partitions in a broker's report are independent;
-/// a client's request is done completely or not at all.
+/// Whether a request's records may be split. The partitions in a broker's report are independent; a client's request is
+/// atomic.
 pub(super) fn splits(request: &Request) -> Split {
     match request {
         Request::RegisterBroker(_)

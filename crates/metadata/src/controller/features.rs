@@ -17,7 +17,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 impl Op<'_> {
-    /// UpdateFeatures: all or none.
+    /// UpdateFeatures: applies all updates or none.
     pub(super) fn update_features(
         &mut self,
         request: &UpdateFeatures,
@@ -94,7 +94,7 @@ impl Op<'_> {
             return match level {
                 same if same == current => Ok(()),
                 lower if lower < current => invalid("Can't downgrade the version of this feature."),
-                // The quorum makes this change, at the request of the caller.
+                // The quorum applies this change when the caller requests it.
                 _ => Ok(()),
             };
         }
@@ -129,7 +129,7 @@ impl Op<'_> {
         Ok(())
     }
 
-    /// Why a node cannot run with this level; `None` if all can.
+    /// The reason why some node does not support this level; `None` if all nodes do.
     fn not_supported(&self, name: &str, level: i16) -> Option<String> {
         let check = |who: String, features: &BTreeMap<String, VersionRange>| {
             let range = features.get(name).copied().unwrap_or(VersionRange::DISABLED);

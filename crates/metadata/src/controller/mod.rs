@@ -1,10 +1,9 @@
-//! The active controller: takes requests, proposes records and returns responses.
+//! The active controller: accepts requests, proposes records and returns responses.
 //!
-//! [`Controller`] is a pure state machine. It works on an image that includes uncommitted changes,
-//! returns all new records as one batch, and releases a response once the quorum has committed the
-//! records it depends on. When it loses the leadership, uncommitted changes are dropped. The time,
-//! a random seed and commits are passed in; it does no I/O and does not know the wire format of
-//! requests.
+//! [`Controller`] is a pure state machine. It works on an image that includes uncommitted changes, returns all new
+//! records as one batch, and releases a response once the quorum has committed the records it depends on. When it loses
+//! leadership, uncommitted changes are dropped. The caller supplies the time, a random seed and commits; the controller
+//! does no I/O and is independent of the wire format.
 
 mod acls;
 mod brokers;
@@ -50,21 +49,20 @@ pub use tokens::{ChangeToken, CreateToken, CreatedToken, TokenRules};
 
 use crate::features::{VersionRange, supported_features};
 
-/// Seed of a controller's random numbers. It must come from the system's random source, because
-/// topic ids must be unique.
+/// Seed for a controller's random number generator. It must come from the system's random source, because topic ids
+/// must be unique.
 pub type Seed = [u64; 4];
 
-/// Settings of a controller.
+/// Controller configuration.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
-    /// Its node id.
+    /// The controller's node id.
     pub node_id: NodeId,
     /// The cluster id that brokers must send.
     pub cluster_id: String,
-    /// `broker.session.timeout.ms`: silence after which a broker is fenced.
+    /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub session_timeout: Duration,
-    /// `metadata.max.idle.interval.ms`: interval of no-op records while there are no others; `None`
-    /// disables them.
+    /// `metadata.max.idle.interval.ms`: interval between no-op records while the log is idle; `None` disables them.
     pub idle_interval: Option<Duration>,
     /// `leader.imbalance.check.interval.seconds`, if `auto.leader.rebalance.enable` is on.
     pub balance_interval: Option<Duration>,
@@ -76,7 +74,7 @@ pub struct ControllerConfig {
     pub default_replication_factor: i16,
     /// `delete.topic.enable`.
     pub delete_topics_enabled: bool,
-    /// Delegation tokens; `None` while `delegation.token.secret.key` is not set.
+    /// Delegation token settings; `None` if `delegation.token.secret.key` is not set.
     pub tokens: Option<TokenRules>,
     /// Features that this controller supports.
     pub features: BTreeMap<String, VersionRange>,

@@ -1,7 +1,7 @@
-//! One operation of the controller.
+//! A single controller operation.
 //!
-//! It works on a copy of the uncommitted image and sees its own records, so its changes are
-//! consistent with each other. Either all of its records are proposed, or none.
+//! An operation works on a copy of the uncommitted image and sees its own records, so its changes are consistent with
+//! each other. Either all of its records are proposed, or none.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ use crate::generated::MetadataRecord;
 use crate::image::{BrokerRegistration, ClusterImage, ConfigResource, PartitionState};
 use crate::record::Record;
 
-/// Most records of an operation that must not be split.
+/// Maximum number of records in an operation that must not be split.
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// An operation. See the module's description.
+/// A controller operation. See the module documentation.
 pub(super) struct Op<'a> {
     pub(super) image: ClusterImage,
     pub(super) records: Vec<Record>,
@@ -45,7 +45,7 @@ pub(super) struct Op<'a> {
     pub(super) static_voters: &'a [NodeId],
     /// How many partitions the client may still create and delete.
     pub(super) allowance: Allowance,
-    /// Effective topic configs for topics without configs of their own, by name. A lookup for each
+    /// Cache of the effective values of topic configs that a topic does not override, by config name. A lookup per
     /// partition would be slow.
     pub(super) inherited: RefCell<BTreeMap<&'static str, Option<String>>>,
 }
@@ -57,8 +57,10 @@ impl Op<'_> {
         let before = self.changed_partition(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
-            // This is a bug and not bad input: to continue would write a log that cannot be read.
-            panic!("the controller decided on a record that does not fit: {error}: {record:?}");
+            // This is a bug, not bad input: continuing would write a log that cannot be replayed.
+            panic!(
+                "the controller generated a record that cannot be applied to the image: {error}: {record:?}"
+            );
         }
         if let Some((old, new)) = before.zip(self.changed_partition(&record)) {
             new.check_follows(&old);
@@ -88,12 +90,12 @@ impl Op<'_> {
         }
     }
 
-    /// Adds a record in version 0.
+    /// Adds a record with version 0.
     pub(super) fn add(&mut self, message: impl Into<MetadataRecord>) {
         self.push(Record::new(message));
     }
 
-    /// Returns the broker if it is registered in this epoch, otherwise Kafka's error.
+    /// Returns the broker's registration if it has this epoch, otherwise STALE_BROKER_EPOCH.
     pub(super) fn check_broker_epoch(
         &self,
         id: NodeId,
@@ -124,7 +126,7 @@ impl Op<'_> {
         inherited.entry(name).or_insert_with(ask).clone()
     }
 
-    /// Calls `ask` with the config layers of a topic with these configs.
+    /// Calls `ask` with the config layers of a topic that has these overrides.
     pub(super) fn with_layers<T>(
         &self,
         topic: &BTreeMap<String, String>,
@@ -134,7 +136,7 @@ impl Op<'_> {
         ask(TopicLayers { topic, broker: &broker, every_broker: &every_broker })
     }
 
-    /// `min.insync.replicas` of a topic, at most its replication factor.
+    /// A topic's `min.insync.replicas`, capped at its replication factor.
     pub(super) fn min_isr(&self, topic: TopicId) -> usize {
         let Some(topic) = self.image.topic_by_id(topic) else { return 1 };
         let configured = self.topic_config(&topic.name, "min.insync.replicas");
@@ -143,7 +145,7 @@ impl Op<'_> {
         first.map_or(configured, |state| state.replicas.len().min(configured))
     }
 
-    /// Whether a replica that is not in sync may become leader of the topic.
+    /// Whether an out-of-sync replica may become leader of one of the topic's partitions.
     pub(super) fn unclean_election_enabled(&self, topic: &str) -> bool {
         let text = self.topic_config(topic, "unclean.leader.election.enable");
         text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))

@@ -1,7 +1,6 @@
-//! Changes of existing partitions by leaders, brokers and administrators: ISR, leader, directories.
+//! Changes to existing partitions that leaders, brokers and administrators request: ISR, leader and directories.
 //!
-//! Source: `alterPartition`, `electLeaders` and `handleAssignReplicasToDirs` of Kafka's
-//! `ReplicationControlManager`.
+//! Source: `alterPartition`, `electLeaders` and `handleAssignReplicasToDirs` in Kafka's `ReplicationControlManager`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use super::request::{
 };
 use crate::image::{LeaderRecovery, PartitionState, TopicImage};
 
-/// Most elections of one periodic check.
+/// Maximum number of elections per periodic check.
 const ELECTIONS_MAX: usize = 1_000;
 
 impl Op<'_> {
@@ -29,7 +28,7 @@ impl Op<'_> {
         self.check_broker_epoch(request.broker, request.epoch)?;
         let mut results = Vec::with_capacity(request.partitions.len());
         for (id, change) in &request.partitions {
-            // A negative index is invalid; the errors are the same as for partition 0.
+            // A negative index is invalid; its error is reported under partition 0.
             let partition = PartitionIndex::from_wire(change.partition);
             let result = match self.image.topic_by_id(*id).cloned() {
                 None => Err(ErrorCode::UnknownTopicId),
@@ -61,8 +60,12 @@ impl Op<'_> {
         };
         let old_leader = state.leader;
         self.push(record);
-        let topic = self.image.topic_by_id(topic.id).expect("a change removes no topic");
-        let state = topic.partitions.get(&partition).expect("a change removes no partition");
+        let topic =
+            self.image.topic_by_id(topic.id).expect("a partition change does not remove the topic");
+        let state = topic
+            .partitions
+            .get(&partition)
+            .expect("a partition change does not remove the partition");
         let led_on = state.leader == Some(leader) || state.leader == old_leader;
         if led_on { Ok(altered(state)) } else { Err(ErrorCode::NewLeaderElected) }
     }
@@ -76,7 +79,7 @@ impl Op<'_> {
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let (leader_epoch, epoch) = (state.leader_epoch.to_wire(), state.partition_epoch.to_wire());
         if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > epoch {
-            // The leader knows a later state, so this controller has been replaced.
+            // The leader has seen a newer state, so this controller has been replaced.
             return Err(ErrorCode::NotController);
         }
         if wanted.leader_epoch < leader_epoch {
@@ -188,7 +191,7 @@ impl Op<'_> {
                 let text = "The preferred leader was not available.";
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
-            // The only live replicas may be incomplete ones, which count as lost.
+            // The only live replicas may have incomplete logs, which are treated as lost.
             (None, Election::Unclean) if self.elect_longest((topic.id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";
@@ -197,7 +200,7 @@ impl Op<'_> {
         }
     }
 
-    /// Elects preferred replicas where another one leads; returns whether there may be more to do.
+    /// Elects the preferred replica of each imbalanced partition; returns whether there may be more to do.
     pub(super) fn balance_leaders(&mut self) -> bool {
         let imbalanced: Vec<_> = self.image.indexes().imbalanced().iter().copied().collect();
         for (id, partition) in imbalanced {
@@ -215,8 +218,7 @@ impl Op<'_> {
         false
     }
 
-    /// Elects any live replica for partitions without a leader, where unclean elections are
-    /// allowed.
+    /// Elects any live replica for leaderless partitions whose topic allows unclean elections.
     pub(super) fn elect_unclean_leaders(&mut self) -> bool {
         let leaderless: Vec<_> = self.image.indexes().leaderless().iter().copied().collect();
         for (id, partition) in leaderless {

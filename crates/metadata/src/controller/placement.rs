@@ -1,9 +1,8 @@
-//! Assigns the replicas of new partitions to brokers, spread over the racks.
+//! Assigns the replicas of new partitions to brokers, spread across racks.
 //!
-//! Source: Kafka's `StripedReplicaPlacer`. Racks are used in turn from a random start, which
-//! advances by one with every partition, and so are the brokers of a rack. The first replica is on
-//! an unfenced broker. After as many partitions as there are unfenced brokers the order is
-//! shuffled, so that the pairs of brokers vary.
+//! Source: Kafka's `StripedReplicaPlacer`. Racks are used round-robin from a random start that advances by one with
+//! every partition; so are the brokers within a rack. The first replica is on an unfenced broker. After as many
+//! partitions as there are unfenced brokers, the order is shuffled so that broker pairings vary.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use ottla_types::NodeId;
 use super::Seed;
 use super::rng::Rng;
 
-/// A broker that can get replicas.
+/// A broker that can host new replicas.
 #[derive(Clone, Debug)]
 pub(super) struct UsableBroker {
     pub(super) id: NodeId,
@@ -20,7 +19,7 @@ pub(super) struct UsableBroker {
     pub(super) fenced: bool,
 }
 
-/// Brokers of one rack, fenced or unfenced, used in turn from a moving start.
+/// The fenced or the unfenced brokers of one rack, used round-robin from a rotating start.
 #[derive(Default)]
 struct Ring {
     brokers: Vec<NodeId>,
@@ -97,8 +96,8 @@ impl<'a> Racks<'a> {
         Self { rng, racks, unfenced, round: 0, offset }
     }
 
-    /// The replicas of the next partition. Requires an unfenced broker, and at least as many
-    /// brokers as replicas.
+    /// Places the replicas of the next partition. Requires an unfenced broker, and at least as many brokers as
+    /// replicas.
     fn place(&mut self, replicas: usize) -> Vec<NodeId> {
         if self.round == self.unfenced && self.unfenced > 1 {
             self.shuffle();
@@ -143,7 +142,7 @@ impl<'a> Racks<'a> {
     }
 }
 
-/// The replicas of each new partition, or Kafka's error text.
+/// Returns the replicas of each new partition, or Kafka's error message.
 pub(super) fn place(
     brokers: &[UsableBroker],
     partitions: usize,
@@ -172,11 +171,10 @@ pub(super) fn place(
     Ok((0..partitions).map(|_| racks.place(wanted)).collect())
 }
 
-/// The replicas of each partition of a topic, as a controller would place them on brokers in these
-/// racks.
+/// Returns the replicas of each partition of a topic, as a controller would place them on these brokers and racks.
 ///
 /// # Errors
-/// If there are not enough brokers; the text is Kafka's.
+/// Fails with Kafka's message if there are not enough brokers.
 pub fn propose_replicas(
     brokers: &[(NodeId, Option<String>)],
     partitions: usize,
@@ -234,7 +232,7 @@ mod tests {
                 assert_eq!(racks.len(), 3, "seed {seed}: {replicas:?}");
                 leaders[replicas[0].0 as usize] += 1;
             }
-            assert_eq!(leaders[5], 0, "seed {seed}: a fenced broker leads");
+            assert_eq!(leaders[5], 0, "seed {seed}: a fenced broker is a leader");
             assert!(leaders[..5].iter().all(|led| *led >= 1), "seed {seed}: {leaders:?}");
         }
     }

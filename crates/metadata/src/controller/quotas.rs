@@ -1,8 +1,8 @@
-//! Client quotas, and blocks of producer ids.
+//! Client quotas and producer id blocks.
 //!
-//! Quotas are only stored and returned here. Brokers find the quota of a client and measure its
-//! use; the controller only enforces the [`Allowance`] that it is given. Source: Kafka's
-//! `ClientQuotaControlManager`, `ControllerMutationQuotaManager` and `ProducerIdControlManager`.
+//! This module only stores and returns quotas. Brokers resolve a client's quota and measure its usage; the controller
+//! only enforces the [`Allowance`] that it is given. Source: Kafka's `ClientQuotaControlManager`,
+//! `ControllerMutationQuotaManager` and `ProducerIdControlManager`.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ use crate::record::Record;
 /// Number of ids in one block.
 const PRODUCER_ID_BLOCK: u32 = 1_000;
 
-/// How many partitions a client may create and delete now (KIP-599). Unlimited by default.
+/// The controller mutation quota (KIP-599): how many partitions a client may create and delete now. Unlimited by
+/// default.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Allowance {
-    /// What is left. A request may use more than that if anything is left; the value is negative
-    /// then.
+    /// The remaining quota. A request may overdraw it as long as any remains, which makes the value negative.
     pub left: f64,
-    /// Number of partitions used by this request.
+    /// Number of partitions charged for this request.
     pub taken: usize,
-    /// Whether a request is refused if nothing is left. Older clients are only throttled.
+    /// Whether a request is rejected once the quota is exhausted. Older clients are only throttled.
     pub strict: bool,
-    /// Whether a part of the request was refused.
+    /// Whether part of the request was rejected.
     pub refused: bool,
 }
 
@@ -67,7 +67,7 @@ impl Op<'_> {
             let mut keys: Vec<&String> = change.ops.iter().map(|(key, _)| key).collect();
             keys.sort_unstable();
             let twice = keys.windows(2).any(|pair| pair[0] == pair[1]);
-            // Kafka has texts for a key that occurs twice, but replaces them by this one.
+            // Kafka has specific messages for a duplicate key, but overwrites them with this one.
             let outcome = if results.contains_key(&entity) || twice {
                 invalid(format!("Ignoring duplicate entity {entity}"))
             } else {

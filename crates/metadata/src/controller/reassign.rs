@@ -1,8 +1,8 @@
-//! Moves partitions to other brokers: starts, replaces, cancels and lists reassignments.
+//! Starts, replaces, cancels and lists partition reassignments.
 //!
-//! Source: `alterPartitionReassignments` of Kafka's `ReplicationControlManager`, and
-//! `PartitionReassignmentReplicas`. A reassignment first adds the new replicas to the old ones;
-//! [`Change`] completes it when the last new replica joins the ISR.
+//! Source: `alterPartitionReassignments` in Kafka's `ReplicationControlManager`, and `PartitionReassignmentReplicas`. A
+//! reassignment first adds the new replicas to the old ones; [`Change`] completes it when the last new replica joins
+//! the ISR.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Op<'_> {
         Ok(())
     }
 
-    /// Restores the replicas from before the reassignment.
+    /// Builds the change that restores the replicas from before the reassignment.
     fn reverted<'s>(
         &self,
         topic: &TopicImage,
@@ -83,7 +83,7 @@ impl Op<'_> {
         isr.retain(|node| !state.adding.contains(node));
         let unclean = self.unclean_election_enabled(&topic.name);
         if isr.is_empty() {
-            // Only new replicas are in sync; going back would lose records that the old ones lack.
+            // Only new replicas are in sync; reverting would lose records that the old replicas lack.
             let first = replicas.first().ok_or_else(|| {
                 let text = "Invalid replica assignment: addingReplicas contains all replicas.";
                 invalid(text.to_owned())
@@ -107,7 +107,7 @@ impl Op<'_> {
         Ok(change)
     }
 
-    /// ListPartitionReassignments: for some partitions, or for all.
+    /// ListPartitionReassignments, for the requested partitions or for all.
     pub(super) fn list_reassignments(&self, asked: Option<&[(String, Vec<i32>)]>) -> Response {
         let mut topics: Vec<(String, Vec<Reassignment>)> = Vec::new();
         let Some(asked) = asked else {
@@ -143,17 +143,17 @@ fn reassignment(topic: &Arc<TopicImage>, partition: PartitionIndex) -> Option<Re
     })
 }
 
-/// The replicas without those that a reassignment is adding.
+/// The replicas, excluding those that a reassignment is adding.
 fn settled(state: &PartitionState) -> Vec<NodeId> {
     let mut replicas = state.replicas.clone();
     replicas.retain(|node| !state.adding.contains(node));
     replicas
 }
 
-/// Puts the target replicas first, followed by those that will be removed.
+/// Sets the replica list to the target replicas, followed by the replicas to remove.
 ///
-/// A replica that an earlier reassignment is still adding counts as new. Kafka counts it as old, so
-/// that a reassignment back to the original replicas never completes until it is cancelled.
+/// A replica that an earlier reassignment is still adding is treated as new. Kafka treats it as old, so there a
+/// reassignment back to the original replicas never completes and has to be cancelled.
 fn moved<'s>(mut change: Change<'s>, state: &PartitionState, target: Vec<NodeId>) -> Change<'s> {
     let settled: BTreeSet<NodeId> = settled(state).into_iter().collect();
     let wanted: BTreeSet<NodeId> = target.iter().copied().collect();
@@ -165,7 +165,7 @@ fn moved<'s>(mut change: Change<'s>, state: &PartitionState, target: Vec<NodeId>
     change
 }
 
-/// Checks that the partition keeps its number of replicas (KIP-860).
+/// Checks that the replication factor does not change (KIP-860).
 fn check_factor(state: &PartitionState, target: &[NodeId]) -> Outcome {
     let kept = state.replicas.iter().filter(|node| !state.removing.contains(node));
     let now = kept.count();

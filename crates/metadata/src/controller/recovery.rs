@@ -1,8 +1,8 @@
 //! Elects the replica with the longest log when no replica is eligible to lead (unclean recovery, KIP-966).
 //!
-//! Brokers report their logs of such partitions with their heartbeats. Reports are soft state: a
-//! new controller gets them with the next heartbeats. Kafka's brokers send none, and for them the
-//! last known leader is elected, as in Kafka.
+//! Brokers report their logs of such partitions in their heartbeats. Reports are soft state: a new controller receives
+//! them with the next heartbeats. Kafka brokers send no reports; for them the last known leader is elected, as in
+//! Kafka.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use super::change::{Acceptable, Change};
 use super::op::Op;
 use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
 
-/// What a broker knows about the records that its replica had before its last stop.
+/// Whether a replica still has the records that it had before its broker last stopped, as far as the broker can tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogCondition {
-    /// It has all that it had stored.
+    /// No stored record was lost.
     Intact,
-    /// The machine went down with records that only its operating system had.
+    /// The machine went down while some records were only in the page cache.
     Uncertain,
     /// The log is missing, or ends before its own checkpoints.
     Incomplete,
 }
 
-/// A broker's log of a partition without a leader.
+/// A broker's report on its log of a leaderless partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaLog {
@@ -35,20 +35,20 @@ pub struct ReplicaLog {
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The partition's leader epoch when the broker looked at the log.
+    /// The partition's leader epoch when the broker inspected the log.
     pub leader_epoch: LeaderEpoch,
     /// The log directory in which the replica would lead.
     pub directory: DirectoryId,
     /// Whether records may be missing.
     pub condition: LogCondition,
-    /// Offset of the next record.
+    /// The log end offset.
     pub end: Offset,
     /// The latest leader epochs that have records, newest first, each with its end offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl ReplicaLog {
-    /// An intact log without records.
+    /// Creates a report of an empty, intact log.
     pub fn new(
         topic: TopicId,
         partition: PartitionIndex,
@@ -59,13 +59,13 @@ impl ReplicaLog {
         Self { topic, partition, leader_epoch, directory, condition, end, epochs }
     }
 
-    /// Orders logs as KIP-966 does.
+    /// The key by which KIP-966 orders logs: last epoch, then log end offset.
     fn length(&self) -> (Option<LeaderEpoch>, Offset) {
         (self.epochs.first().map(|(epoch, _)| *epoch), self.end)
     }
 
-    /// Whether this log certainly has all records of the other one. A later last epoch does not
-    /// prove that: a leader commits records of earlier epochs without writing one of its own.
+    /// Whether this log is guaranteed to contain every record of `other`. A higher last epoch does not prove that: a
+    /// leader commits records of earlier epochs without writing one of its own.
     fn contains(&self, other: &Self) -> bool {
         match other.epochs.first() {
             Some((last, end)) => self.epochs.iter().any(|own| own.0 == *last && *end <= own.1),
@@ -80,26 +80,27 @@ type Key = (TopicId, PartitionIndex);
 #[derive(Debug, Default)]
 pub(super) struct Recoveries {
     partitions: BTreeMap<Key, Reports>,
-    /// Partitions with a report that no heartbeat has followed yet.
+    /// Partitions with a new report, to be evaluated when the next heartbeat is handled.
     pending: Vec<Key>,
 }
 
 #[derive(Debug)]
 struct Reports {
     leader_epoch: LeaderEpoch,
-    /// When the wait for the others began: at the first one, or the last one while a replica was eligible.
+    /// When the wait for the other reports began: at the first report, or at the last one received while a replica was
+    /// eligible.
     since: MonoTime,
     logs: BTreeMap<NodeId, (BrokerEpoch, ReplicaLog)>,
 }
 
-/// How long an intact last leader waits for the reports of other live replicas. It has all committed
-/// records; theirs may add some that were acknowledged with `acks=1`.
+/// How long to wait for reports from other live replicas if the last leader's log is intact. That log has all committed
+/// records; the others may add records that were acknowledged with `acks=1`.
 const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
-/// After a power cut, replicas that are down are awaited for this many session timeouts.
+/// How many session timeouts to wait for offline replicas after a power loss.
 const SESSIONS_AWAITED: u32 = 3;
 
 impl Recoveries {
-    /// Stores the reports that are about the current state of their partitions.
+    /// Stores the reports that match the current state of their partitions.
     pub(super) fn note(
         &mut self,
         image: &ClusterImage,
@@ -128,12 +129,12 @@ impl Recoveries {
         }
     }
 
-    /// Forgets the partitions that have got a leader, or are deleted.
+    /// Drops the reports of partitions that now have a leader or were deleted.
     pub(super) fn prune(&mut self, image: &ClusterImage) {
         self.partitions.retain(|key, it| leaderless(image, *key, it.leader_epoch).is_some());
     }
 
-    /// The report of a replica, unless its broker has restarted since.
+    /// A replica's report, unless its broker has restarted since sending it.
     pub(super) fn log_of(
         &self,
         image: &ClusterImage,
@@ -159,7 +160,7 @@ struct Choice {
 }
 
 impl Op<'_> {
-    /// Elects leaders for the partitions that were just reported, where enough is known.
+    /// Elects leaders for newly reported partitions that have enough reports.
     pub(super) fn recover_reported(&mut self) {
         for key in std::mem::take(&mut self.recoveries.pending) {
             if let Some(choice) = self.choose(key) {
@@ -168,8 +169,8 @@ impl Op<'_> {
         }
     }
 
-    /// Elects the longest log that a live broker has reported, without waiting for others; returns
-    /// whether there is one.
+    /// Elects the live replica with the longest reported log, without waiting for other reports; returns whether one
+    /// was elected.
     pub(super) fn elect_longest(&mut self, key: Key) -> bool {
         let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
         let choice = state.and_then(|state| self.longest(key, state, |_| true));
@@ -212,8 +213,8 @@ impl Op<'_> {
         self.longest(key, state, |_| true).filter(|_| may_elect)
     }
 
-    /// The active replica with the longest acceptable log; of equal ones an intact one, and then the
-    /// first in the assignment.
+    /// The active replica with the longest acceptable log. Ties go to an intact log, then to the first replica in the
+    /// assignment.
     fn longest(
         &self,
         key: Key,
@@ -225,7 +226,8 @@ impl Op<'_> {
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
-        // Kafka's brokers do not report. An unclean election of one is better than that of a log that is known to be short.
+        // Kafka brokers do not report. Electing one of them uncleanly is better than electing a log that is known to be
+        // incomplete.
         let is_silent = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
             self.recoveries.log_of(&self.image, (key, state), *node).is_none()
@@ -240,7 +242,7 @@ impl Op<'_> {
         };
         let rank = |log: &ReplicaLog| (log.length(), log.condition == LogCondition::Intact);
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
-        // A log whose records were all deleted has no epochs, but everything before its end was committed.
+        // A log whose records were all deleted has no epochs, but everything below its end offset was committed.
         let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
         let deleted_to = emptied.map(|(_, log)| log.end).max().unwrap_or_default();
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;
@@ -254,7 +256,8 @@ impl Op<'_> {
         let Some(state) = topic.partitions.get(&key.1) else { return false };
         let mut change = Change::new(state, key.0, key.1);
         change.restart_with(choice.node, choice.recovery);
-        // An online directory may have been assigned since the report, for a move that the broker now completes.
+        // An online directory may have been assigned since the report, for a move between log directories that the
+        // broker now completes.
         let assigned = self.image.broker(choice.node).zip(state.directory(choice.node));
         if !assigned.is_some_and(|(broker, id)| id.is_real() && broker.has_online_dir(id)) {
             change.directory = Some((choice.node, choice.directory));

@@ -1,7 +1,7 @@
-//! Requests to the controller, and its responses.
+//! Controller requests and responses.
 //!
-//! These types are independent of the wire format: request handlers convert from and to it. The
-//! controller reports duplicates and invalid values in a request; the handler authorizes.
+//! These types are independent of the wire format; the request handlers convert them. The controller reports duplicates
+//! and invalid values in a request; the handler does the authorization.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ use crate::image::{
     Acl, AclFilter, ConfigKind, ConfigResource, Endpoint, LeaderRecovery, QuotaEntity,
 };
 
-/// An error response: Kafka's code and usually a text.
+/// An error response: a Kafka error code and usually a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {}", code.name(), message.as_deref().unwrap_or(""))]
 pub struct ApiError {
-    /// The code.
+    /// The error code.
     pub code: ErrorCode,
-    /// The text; `None` is null on the wire, and the client then shows the text of the code.
+    /// The error message. `None` is null on the wire; the client then shows the code's default message.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// A code with a text.
+    /// Creates an error with a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
@@ -44,7 +44,7 @@ impl From<ErrorCode> for ApiError {
 /// Outcome of one part of a request.
 pub type Outcome = Result<(), ApiError>;
 
-/// Identifies a request until it is answered.
+/// Correlates a request with its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -87,7 +87,7 @@ pub enum Request {
     AllocateProducerIds {
         /// The broker that requests the ids.
         broker: NodeId,
-        /// Its epoch.
+        /// The broker's epoch.
         epoch: BrokerEpoch,
     },
     /// CreateAcls.
@@ -104,78 +104,78 @@ pub enum Request {
     ExpireToken(ChangeToken),
 }
 
-/// The answer to the request of the same name.
+/// The response to the request of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// The whole request was refused; nothing was changed.
+    /// The whole request was rejected; nothing was changed.
     Refused(ApiError),
     /// The broker's epoch.
     BrokerRegistered(BrokerEpoch),
     /// State of the broker.
     Heartbeat(HeartbeatReply),
-    /// Response without data, to UnregisterBroker and RegisterController.
+    /// An empty response, for UnregisterBroker and RegisterController.
     Done,
-    /// Each topic, in the order of the request.
+    /// Per-topic results, in request order.
     TopicsCreated(Vec<CreatedTopic>),
-    /// Each topic.
+    /// Per-topic results.
     TopicsDeleted(Vec<DeletedTopic>),
-    /// Each topic by name.
+    /// Per-topic results, by name.
     PartitionsCreated(Vec<(String, Outcome)>),
-    /// Each partition.
+    /// Per-partition results.
     PartitionsAltered(Vec<(TopicId, PartitionIndex, Result<AlteredPartition, ErrorCode>)>),
-    /// Each topic with its partitions.
+    /// Per-partition results, grouped by topic.
     LeadersElected(Vec<(String, Vec<(PartitionIndex, Outcome)>)>),
-    /// Each partition, by topic as in the request.
+    /// Per-partition results, grouped by topic as in the request.
     ReassignmentsAltered(Vec<(String, Vec<(i32, Outcome)>)>),
     /// Reassignments in progress, by topic.
     Reassignments(Vec<(String, Vec<Reassignment>)>),
-    /// Each directory, topic and partition.
+    /// Per-replica results: directory, topic, partition and error code.
     ReplicasAssigned(Vec<(DirectoryId, TopicId, PartitionIndex, ErrorCode)>),
-    /// Each resource.
+    /// Per-resource results.
     ConfigsAltered(Vec<(ConfigResource, Outcome)>),
-    /// Each entity.
+    /// Per-entity results.
     QuotasAltered(Vec<(QuotaEntity, Outcome)>),
     /// Result for all features: either all are changed or none.
     FeaturesUpdated(Outcome),
-    /// First id of a block.
+    /// A block of producer ids.
     ProducerIds {
         /// First id.
         first: ProducerId,
         /// Number of ids.
         len: u32,
     },
-    /// Each ACL, in the order of the request.
+    /// Per-ACL results, in request order.
     AclsCreated(Vec<Outcome>),
-    /// The deleted ACLs of each filter, in the order of the request.
+    /// The ACLs that each filter deleted, in request order.
     AclsDeleted(Vec<Result<Vec<Arc<Acl>>, ApiError>>),
-    /// Each user.
+    /// Per-user results.
     ScramAltered(Vec<(String, Outcome)>),
     /// The new token.
     TokenCreated(CreatedToken),
-    /// When the token ends, to RenewToken and ExpireToken.
+    /// The token's expiry time, for RenewToken and ExpireToken.
     TokenExpires(WallTime),
 }
 
-/// Registration of a broker that starts.
+/// Registration of a starting broker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegisterBroker {
-    /// Its node id.
+    /// The broker's node id.
     pub node: NodeId,
-    /// The cluster id that it was configured with.
+    /// The cluster id that the broker is configured with.
     pub cluster_id: String,
     /// Random id of the process.
     pub incarnation: IncarnationId,
-    /// Its advertised listeners.
+    /// The broker's advertised listeners.
     pub listeners: Vec<Endpoint>,
-    /// Feature levels that it supports, by name.
+    /// Supported feature levels, by name.
     pub features: BTreeMap<String, VersionRange>,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Whether it comes from ZooKeeper mode, which is refused.
+    /// Whether the broker is migrating from ZooKeeper mode, which is rejected.
     pub migrating_zk: bool,
-    /// Its online log directories.
+    /// The broker's online log directories.
     pub log_dirs: Vec<DirectoryId>,
-    /// Epoch in its clean-shutdown file; `None` after an unclean stop.
+    /// The epoch in the broker's clean-shutdown marker; `None` after an unclean shutdown.
     pub previous_epoch: Option<BrokerEpoch>,
     /// Whether the request can report a clean shutdown (version 3 and up, KIP-966).
     pub knows_clean_shutdown: bool,
@@ -184,15 +184,15 @@ pub struct RegisterBroker {
 /// Heartbeat of a broker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// Its node id.
+    /// The broker's node id.
     pub node: NodeId,
-    /// Epoch of its registration.
+    /// The broker epoch.
     pub epoch: BrokerEpoch,
-    /// Last offset of the metadata log that it has applied.
+    /// The last metadata log offset that the broker has applied.
     pub metadata_offset: Option<Offset>,
-    /// Whether it asks to be fenced.
+    /// Whether the broker wants to be fenced.
     pub want_fence: bool,
-    /// Whether it asks to shut down.
+    /// Whether the broker wants to shut down.
     pub want_shut_down: bool,
     /// Directories that failed.
     pub offline_dirs: Vec<DirectoryId>,
@@ -203,26 +203,26 @@ pub struct Heartbeat {
 /// State of a broker after its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// Whether it has applied its own registration.
+    /// Whether the broker has applied its own registration record.
     pub caught_up: bool,
-    /// Whether it is fenced.
+    /// Whether the broker is fenced.
     pub fenced: bool,
-    /// Whether it is in controlled shutdown; not on the wire.
+    /// Whether the broker is in controlled shutdown; not on the wire.
     pub in_controlled_shutdown: bool,
-    /// Whether it may stop now.
+    /// Whether the broker may shut down now.
     pub should_shut_down: bool,
 }
 
-/// Registration of a controller that starts (KIP-919).
+/// Registration of a starting controller (KIP-919).
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegisterController {
-    /// Its node id.
+    /// The controller's node id.
     pub node: NodeId,
     /// Random id of the process.
     pub incarnation: IncarnationId,
-    /// Its listeners.
+    /// The controller's listeners.
     pub listeners: Vec<Endpoint>,
-    /// Feature levels that it supports, by name.
+    /// Supported feature levels, by name.
     pub features: BTreeMap<String, VersionRange>,
 }
 
@@ -242,15 +242,15 @@ pub struct NewTopic {
     pub name: String,
     /// Number of partitions as on the wire: -1 is the default (KIP-464).
     pub partitions: i32,
-    /// Replicas of each partition as on the wire: -1 is the default.
+    /// Replication factor as on the wire: -1 is the default.
     pub replication_factor: i16,
-    /// Replicas of each partition, if the client chose them.
+    /// Manual replica assignment per partition, if the client specified one.
     pub assignments: Vec<(i32, Vec<i32>)>,
-    /// Configs; the controller refuses null values.
+    /// Configs; the controller rejects null values.
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// Result for a topic to create.
+/// The result of creating one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreatedTopic {
     /// Name.
@@ -266,9 +266,9 @@ pub struct NewTopicInfo {
     pub id: TopicId,
     /// Number of partitions.
     pub partitions: u32,
-    /// Replicas of the first partition.
+    /// Number of replicas of the first partition.
     pub replication_factor: u32,
-    /// Configs in effect, by name.
+    /// Effective configs, sorted by name.
     pub configs: Vec<EffectiveConfig>,
 }
 
@@ -279,7 +279,7 @@ pub struct EffectiveConfig {
     pub name: String,
     /// Value; `None` if it is null.
     pub value: Option<String>,
-    /// Its source.
+    /// Where the value comes from.
     pub source: ConfigSource,
     /// Whether the value must not be shown.
     pub sensitive: bool,
@@ -293,7 +293,7 @@ pub enum ConfigSource {
     Topic = 1,
     /// Dynamic config of the broker.
     Broker = 2,
-    /// Dynamic default of all brokers.
+    /// Cluster-wide dynamic default.
     EveryBroker = 3,
     /// The broker's properties file.
     Static = 4,
@@ -308,13 +308,13 @@ pub enum ConfigSource {
 /// A topic to delete, by name or id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSelector {
-    /// Name, unless it is named by id.
+    /// The topic name, unless the topic is identified by id.
     pub name: Option<String>,
-    /// Id, zero unless it is named by id.
+    /// The topic id; zero if the topic is identified by name.
     pub id: TopicId,
 }
 
-/// Result for a topic to delete.
+/// The result of deleting one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletedTopic {
     /// Name, if known.
@@ -341,16 +341,16 @@ pub struct MorePartitions {
     pub name: String,
     /// New number of partitions, as on the wire.
     pub count: i32,
-    /// Replicas of each new partition, if the client chose them.
+    /// Manual replica assignment per new partition, if the client specified one.
     pub assignments: Option<Vec<Vec<i32>>>,
 }
 
-/// ISR changes by leaders.
+/// ISR changes that a leader requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterPartition {
     /// The leader.
     pub broker: NodeId,
-    /// Its epoch.
+    /// The leader's broker epoch.
     pub epoch: BrokerEpoch,
     /// The changes.
     pub partitions: Vec<(TopicId, IsrChange)>,
@@ -362,11 +362,11 @@ pub struct AlterPartition {
 pub struct IsrChange {
     /// The partition.
     pub partition: i32,
-    /// Leader epoch that the leader knows.
+    /// The leader epoch as known to the leader.
     pub leader_epoch: i32,
-    /// Partition epoch that the leader knows.
+    /// The partition epoch as known to the leader.
     pub partition_epoch: i32,
-    /// In-sync replicas, each with its broker epoch if the request has it.
+    /// In-sync replicas, each with its broker epoch if the request includes it.
     pub isr: Vec<(i32, Option<BrokerEpoch>)>,
     /// Whether the leader is still recovering after an unclean election.
     pub recovery: LeaderRecovery,
@@ -390,7 +390,7 @@ pub struct AlteredPartition {
 /// Elections that an administrator requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ElectLeaders {
-    /// Kind as on the wire: 0 preferred, 1 unclean.
+    /// Election type as on the wire: 0 preferred, 1 unclean.
     pub kind: i8,
     /// The partitions; `None` for all.
     pub partitions: Option<Vec<(String, Vec<i32>)>>,
@@ -399,12 +399,12 @@ pub struct ElectLeaders {
 /// A topic and its partitions, each with its new replicas; `None` cancels the current reassignment.
 pub type TopicTargets = (String, Vec<(i32, Option<Vec<i32>>)>);
 
-/// Partitions to move to other brokers (KIP-455).
+/// Partition reassignments to start or cancel (KIP-455).
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterReassignments {
     /// The partitions by topic.
     pub topics: Vec<TopicTargets>,
-    /// Whether the number of replicas may change (KIP-860).
+    /// Whether the replication factor may change (KIP-860).
     pub factor_may_change: bool,
 }
 
@@ -413,7 +413,7 @@ pub struct AlterReassignments {
 pub struct Reassignment {
     /// The partition.
     pub partition: PartitionIndex,
-    /// All of its replicas, old and new.
+    /// All replicas, old and new.
     pub replicas: Vec<NodeId>,
     /// Replicas that are being added.
     pub adding: Vec<NodeId>,
@@ -421,18 +421,18 @@ pub struct Reassignment {
     pub removing: Vec<NodeId>,
 }
 
-/// Directories in which a broker has put its replicas (KIP-858).
+/// A broker's assignment of its replicas to log directories (KIP-858).
 #[derive(Clone, Debug, PartialEq)]
 pub struct AssignReplicasToDirs {
     /// The broker.
     pub broker: NodeId,
-    /// Its epoch.
+    /// The broker's epoch.
     pub epoch: BrokerEpoch,
     /// Each replica and its directory.
     pub replicas: Vec<(DirectoryId, TopicId, PartitionIndex)>,
 }
 
-/// Change of a config.
+/// An incremental config operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOp {
     /// Sets a value.
@@ -448,25 +448,25 @@ pub enum ConfigOp {
 /// Config changes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterConfigs {
-    /// Changes of each resource.
+    /// The changes per resource.
     pub resources: Vec<(ConfigResource, Vec<(String, ConfigOp)>)>,
     /// Only validate the request.
     pub validate_only: bool,
-    /// Whether a broker has forwarded the request after making the checks that only it can make.
+    /// Whether a broker forwarded the request, after running the checks that only it can run.
     pub forwarded: bool,
 }
 
-/// Names with values that may be null.
+/// Name-value pairs whose values may be null.
 pub type NameValues = Vec<(String, Option<String>)>;
 
-/// New configs that replace all of a resource.
+/// New configs that replace all existing configs of a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplaceConfigs {
-    /// New configs of each resource.
+    /// The new configs per resource.
     pub resources: Vec<(ConfigResource, NameValues)>,
     /// Only validate the request.
     pub validate_only: bool,
-    /// Whether a broker has forwarded the request after making the checks that only it can make.
+    /// Whether a broker forwarded the request, after running the checks that only it can run.
     pub forwarded: bool,
 }
 
@@ -479,16 +479,16 @@ pub struct AlterQuotas {
     pub validate_only: bool,
 }
 
-/// Client quota changes of one entity.
+/// Client quota changes for one entity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaChange {
-    /// The entity as its types and names; a null name is the default of that type.
+    /// The entity as pairs of type and name; a null name is the default entity of that type.
     pub entity: NameValues,
     /// New values by key; a key without a value is removed.
     pub ops: Vec<(String, Option<f64>)>,
 }
 
-/// Changes of feature levels; either all are made or none.
+/// Feature level updates; either all are applied or none.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpdateFeatures {
     /// Feature name, level, and upgrade type as on the wire (1 upgrade, 2 safe, 3 unsafe downgrade).
@@ -497,10 +497,10 @@ pub struct UpdateFeatures {
     pub validate_only: bool,
 }
 
-/// Definitions of configs, as far as the controller needs them.
+/// The config definitions that the controller needs.
 pub trait ConfigRules: Send {
-    /// Checks all configs of a resource. The client gets the error's code and text, except that a
-    /// broker's configs are always refused with INVALID_REQUEST.
+    /// Validates all configs of a resource. The client receives the error's code and message, except that broker
+    /// configs are always rejected with INVALID_REQUEST.
     fn validate(
         &self,
         resource: &ConfigResource,
@@ -521,13 +521,13 @@ pub trait ConfigRules: Send {
     fn topic_configs(&self, layers: TopicLayers<'_>) -> Vec<EffectiveConfig>;
 }
 
-/// Layers of dynamic configs; the broker's properties file and the defaults are below them.
+/// The layers of dynamic configs, which override the broker's properties file and the defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicLayers<'a> {
     /// Configs of the topic.
     pub topic: &'a BTreeMap<String, String>,
     /// Configs of the node that runs this controller.
     pub broker: &'a BTreeMap<String, String>,
-    /// Defaults for all brokers.
+    /// Cluster-wide defaults.
     pub every_broker: &'a BTreeMap<String, String>,
 }

@@ -1,15 +1,15 @@
-//! Random numbers from a seed, for placement and topic ids, so that a run can be repeated.
+//! Seeded random numbers for replica placement and topic ids, so that runs are reproducible.
 //!
-//! xoshiro256++ (Blackman and Vigna); not for secrets.
+//! xoshiro256++ (Blackman and Vigna); not cryptographically secure.
 
 use ottla_types::Uuid;
 
-/// A repeatable source of numbers.
+/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub(super) struct Rng([u64; 4]);
 
 impl Rng {
-    /// Starts from a seed. A seed of zeros is replaced, because it would only yield zeros.
+    /// Creates a generator from a seed. An all-zero seed is replaced, because it would only yield zeros.
     pub(super) fn new(seed: [u64; 4]) -> Self {
         Self(if seed == [0; 4] { [1, 2, 3, 4] } else { seed })
     }
@@ -27,11 +27,11 @@ impl Rng {
         drawn
     }
 
-    /// A number below `bound`, which is above zero.
+    /// A random number below `bound`, which must be positive.
     pub(super) fn below(&mut self, bound: usize) -> usize {
-        assert!(bound > 0, "there is no number below zero");
-        let wide = u128::from(self.next()) * u128::try_from(bound).expect("a usize fits");
-        usize::try_from(wide >> 64).expect("smaller than the bound")
+        assert!(bound > 0, "the bound must be positive");
+        let wide = u128::from(self.next()) * u128::try_from(bound).expect("usize fits in u128");
+        usize::try_from(wide >> 64).expect("the result is below the bound")
     }
 
     /// Shuffles the items.
@@ -41,7 +41,7 @@ impl Rng {
         }
     }
 
-    /// A random id that is valid for a topic.
+    /// A random id that is valid as a topic id.
     pub(super) fn uuid(&mut self) -> Uuid {
         loop {
             let mut bytes = [0; 16];

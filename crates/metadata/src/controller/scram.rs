@@ -1,7 +1,7 @@
-//! Setting and deleting SCRAM credentials of users (KIP-554).
+//! Sets and deletes users' SCRAM credentials (KIP-554).
 //!
-//! Source: Kafka's `ScramControlManager`. The client has salted and hashed the password; only keys
-//! that are derived from the result are stored.
+//! Source: Kafka's `ScramControlManager`. The client salts and hashes the password; only keys derived from the result
+//! are stored.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,7 +16,7 @@ use crate::generated::RemoveUserScramCredentialRecord;
 use crate::image::{ScramCredential, ScramMechanism};
 use crate::record::Record;
 
-/// Changes of SCRAM credentials; a request can change one credential of each user.
+/// SCRAM credential changes; a request can change one credential per user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterScram {
     /// Credentials to delete: user, and mechanism as on the wire.
@@ -32,9 +32,9 @@ pub struct ScramUpsertion {
     pub user: String,
     /// Mechanism, as on the wire.
     pub mechanism: i8,
-    /// How many times the client has hashed the password.
+    /// The number of hash iterations that the client used.
     pub iterations: i32,
-    /// Random bytes of the client.
+    /// The client's random salt.
     pub salt: Bytes,
     /// The password, salted and hashed.
     pub salted_password: Bytes,
@@ -50,11 +50,11 @@ impl fmt::Debug for ScramUpsertion {
     }
 }
 
-/// The record for a user, or why there is none.
+/// The record that changes a user's credential, or the error.
 type Change = Result<Record, ApiError>;
 
 impl Op<'_> {
-    /// AlterUserScramCredentials: each valid change is made.
+    /// AlterUserScramCredentials: applies each valid change.
     pub(super) fn alter_scram(&mut self, request: &AlterScram) -> Response {
         let mut changes: BTreeMap<&str, Change> = BTreeMap::new();
         for (user, mechanism) in &request.deletions {
@@ -101,7 +101,7 @@ impl Op<'_> {
             return Err(unacceptable("Too many iterations"));
         }
         if salted_password.is_empty() {
-            // Java has no HMAC with an empty key, so this is what a client of Kafka gets.
+            // Java's HMAC rejects an empty key, so Kafka returns this error.
             return Err(ErrorCode::UnknownServerError.into());
         }
         let credential =
@@ -110,7 +110,7 @@ impl Op<'_> {
     }
 }
 
-/// Notes the change of a user; a second one makes both invalid.
+/// Adds a user's change; a second change for the same user invalidates both.
 fn note<'a>(
     changes: &mut BTreeMap<&'a str, Change>,
     user: &'a str,

@@ -1,4 +1,4 @@
-//! Sessions of brokers: the time of the last heartbeat, and the applied offset of the metadata log.
+//! Broker sessions: the time of the last heartbeat, and the applied metadata log offset.
 //!
 //! Only the active controller keeps them, in memory. Source: Kafka's `BrokerHeartbeatManager` and
 //! `BrokerHeartbeatTracker`.
@@ -40,9 +40,9 @@ impl BrokerState {
 #[derive(Clone, Debug)]
 struct Tracked {
     fenced: bool,
-    /// Last offset that it has reported as applied.
+    /// The last offset that the broker reported as applied.
     metadata_offset: Option<Offset>,
-    /// Set while it is in controlled shutdown: the offset that all active brokers must apply first.
+    /// Set during controlled shutdown: the offset that all active brokers must apply before this broker may stop.
     shutdown_offset: Option<Offset>,
 }
 
@@ -71,18 +71,18 @@ impl Sessions {
         self.contacts.insert((id, epoch), Contact { last: now, live });
     }
 
-    /// Restarts the session after a heartbeat.
+    /// Renews the session after a heartbeat.
     pub(super) fn heard_of(&mut self, id: NodeId, epoch: BrokerEpoch, now: MonoTime) {
         self.contacts.insert((id, epoch), Contact { last: now, live: true });
     }
 
-    /// Ends the session of a process that was told to stop, so that its successor need not wait
-    /// until the session expires.
+    /// Ends the session of a process that was allowed to shut down, so that the next incarnation need not wait for the
+    /// session to expire.
     pub(super) fn end(&mut self, id: NodeId, epoch: BrokerEpoch) {
         self.contacts.remove(&(id, epoch));
     }
 
-    /// Whether this process of the broker has a session that has not expired.
+    /// Whether this incarnation of the broker has an unexpired session.
     pub(super) fn is_valid(&self, id: NodeId, epoch: BrokerEpoch, now: MonoTime) -> bool {
         let contact = self.contacts.get(&(id, epoch));
         contact.is_some_and(|contact| contact.live && !self.is_expired(*contact, now))
@@ -106,7 +106,7 @@ impl Sessions {
         Some(key)
     }
 
-    /// Notes a registration or a change of it.
+    /// Tracks a new or changed registration.
     pub(super) fn register(&mut self, id: NodeId, fenced: bool) {
         let broker = self.brokers.entry(id).or_insert(Tracked {
             fenced,
@@ -119,7 +119,7 @@ impl Sessions {
         }
     }
 
-    /// Resets the state of a broker after a new process has registered.
+    /// Resets a broker's state after a new incarnation has registered.
     pub(super) fn restart(&mut self, id: NodeId, fenced: bool) {
         self.remove(id);
         self.register(id, fenced);
@@ -131,7 +131,7 @@ impl Sessions {
         self.contacts.retain(|(node, _), _| *node != id);
     }
 
-    /// Notes the data of a heartbeat.
+    /// Updates a broker's state from a heartbeat.
     pub(super) fn touch(&mut self, id: NodeId, fenced: bool, offset: Option<Offset>) {
         self.register(id, fenced);
         if let Some(broker) = self.brokers.get_mut(&id) {
@@ -139,7 +139,7 @@ impl Sessions {
         }
     }
 
-    /// Notes the offset that all active brokers must apply before this one may stop.
+    /// Sets the offset that all active brokers must apply before this broker may stop.
     pub(super) fn enter_controlled_shutdown(&mut self, id: NodeId, offset: Offset) {
         if let Some(broker) = self.brokers.get_mut(&id) {
             assert!(!broker.fenced, "a fenced broker cannot enter controlled shutdown");
@@ -193,8 +193,7 @@ impl Sessions {
         }
     }
 
-    /// Whether all active brokers have applied the offset at which this one entered controlled
-    /// shutdown.
+    /// Whether all active brokers have applied the offset at which this broker entered controlled shutdown.
     fn others_have_read(&self, id: NodeId) -> bool {
         let wanted = self.brokers.get(&id).and_then(|broker| broker.shutdown_offset);
         let mut active = self.brokers.values().filter(|b| !b.fenced && b.shutdown_offset.is_none());

@@ -9,7 +9,7 @@ use ottla_types::MonoTime;
 /// A number of bytes.
 pub type ByteCount = u64;
 
-/// Tracks what was applied since the last snapshot.
+/// Tracks the bytes applied and the time elapsed since the last snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotTrigger {
     bytes_max: ByteCount,
@@ -25,7 +25,7 @@ impl SnapshotTrigger {
         Self { bytes_max, age_max, bytes: 0, last: now }
     }
 
-    /// Notes that a batch of this size was applied.
+    /// Accounts for an applied batch of this size.
     pub fn applied(&mut self, bytes: ByteCount) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
@@ -36,7 +36,7 @@ impl SnapshotTrigger {
         self.bytes >= self.bytes_max || (old && self.bytes > 0)
     }
 
-    /// Notes that a snapshot was written, or loaded at the start.
+    /// Resets the trigger after a snapshot was written, or loaded at startup.
     pub fn written(&mut self, now: MonoTime) {
         self.bytes = 0;
         self.last = now;

@@ -1,7 +1,7 @@
-//! Delegation tokens (KIP-48): creating, renewing and expiring them, and removing expired ones.
+//! Delegation tokens (KIP-48): creating, renewing and expiring them, and removing expired tokens.
 //!
-//! Source: Kafka's `DelegationTokenControlManager`. The handler of a request checks that the client
-//! did not log in with a token itself, and whether it may create tokens for another user.
+//! Source: Kafka's `DelegationTokenControlManager`. The request handler checks that the client did not itself
+//! authenticate with a token, and whether it may create tokens for another user.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use super::request::{ApiError, Response};
 use crate::generated::RemoveDelegationTokenRecord;
 use crate::image::{DelegationToken, TokenHmac, TokenKey};
 
-/// Most tokens that are removed at once.
+/// Maximum number of tokens removed in one operation.
 const EXPIRED_AT_ONCE: usize = 1_000;
-/// Principals that may renew tokens are users.
+/// The principal type prefix that every renewer must have.
 const USER: &str = "User:";
 
 /// Settings for delegation tokens.
@@ -26,34 +26,34 @@ pub struct TokenRules {
     pub key: TokenKey,
     /// `delegation.token.max.lifetime.ms`.
     pub max_lifetime: Duration,
-    /// `delegation.token.expiry.time.ms`: how long a token lives until it is renewed.
+    /// `delegation.token.expiry.time.ms`: how long a token is valid unless it is renewed.
     pub renew_period: Duration,
     /// `delegation.token.expiry.check.interval.ms`.
     pub check_interval: Duration,
 }
 
-/// A token to create. Principals are texts such as `User:alice`.
+/// A token to create. Principals are strings such as `User:alice`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateToken {
-    /// The client.
+    /// The client's principal.
     pub requester: String,
-    /// The principal for which the token stands, if it is not the client.
+    /// The token's owner, if different from the requester.
     pub owner: Option<String>,
-    /// Principals that may renew it, besides the owner.
+    /// Principals that may renew the token, besides the owner.
     pub renewers: Vec<String>,
-    /// Longest life in milliseconds, as on the wire: the server's limit if it is not above 0.
+    /// Maximum lifetime in milliseconds, as on the wire: 0 or less selects the server's limit.
     pub max_lifetime_ms: i64,
 }
 
-/// A new end of a token. Debug output hides the HMAC.
+/// A request to change a token's expiry time. Debug output hides the HMAC.
 #[derive(Clone, PartialEq)]
 pub struct ChangeToken {
-    /// The client.
+    /// The client's principal.
     pub principal: String,
     /// HMAC of the token.
     pub hmac: Bytes,
-    /// Time from now until the end in milliseconds, as on the wire. Renewing: the server's default if
-    /// it is not above 0. Expiring: at once if it is below 0.
+    /// Milliseconds from now until expiry, as on the wire. When renewing, 0 or less selects the server's default. When
+    /// expiring, a negative value expires the token immediately.
     pub period_ms: i64,
 }
 
@@ -69,11 +69,11 @@ impl fmt::Debug for ChangeToken {
 /// A token that was created.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreatedToken {
-    /// Its id.
+    /// The token id.
     pub id: String,
-    /// Its HMAC, which is the client's password.
+    /// The token's HMAC, which is the client's password.
     pub hmac: TokenHmac,
-    /// The rest.
+    /// The token's principals and timestamps.
     pub token: DelegationToken,
 }
 
@@ -104,7 +104,7 @@ impl<'a> Op<'a> {
         Ok(Response::TokenCreated(CreatedToken { id, hmac, token }))
     }
 
-    /// Finds a token by its HMAC. Its id is not in the request, so all tokens are tried.
+    /// Finds a token by its HMAC. The request has no token id, so all tokens are tried.
     fn find_token(&self, hmac: &[u8]) -> Result<(String, DelegationToken), ApiError> {
         let key = &self.token_rules()?.key;
         let mut tokens = self.image.delegation_tokens().iter();
@@ -142,7 +142,7 @@ impl<'a> Op<'a> {
         Ok(self.end_token(&id, token, Duration::from_millis(period)))
     }
 
-    /// Lets a token end after this time, but not after its longest life.
+    /// Sets a token to expire after `period`, capped at its maximum lifetime.
     fn end_token(&mut self, id: &str, mut token: DelegationToken, period: Duration) -> Response {
         let expires: WallTime = token.max.min(self.wall.plus(period));
         token.expires = expires;
@@ -164,7 +164,7 @@ impl<'a> Op<'a> {
     }
 }
 
-/// The limit, or what the client asks for if that is less; it asks for nothing with 0 and below.
+/// The requested duration, capped at `limit`; 0 or less selects the limit.
 fn shorter(limit: Duration, asked_ms: i64) -> Duration {
     let asked = u64::try_from(asked_ms).ok().filter(|asked| *asked > 0);
     asked.map_or(limit, |asked| limit.min(Duration::from_millis(asked)))

@@ -1,6 +1,6 @@
-//! Topics and partitions: creation, deletion, additional partitions, and the placement of replicas.
+//! Topic creation and deletion, adding partitions, and replica placement.
 //!
-//! Source: the topic part of Kafka's `ReplicationControlManager` and `ControllerApis`.
+//! Source: the topic handling in Kafka's `ReplicationControlManager` and `ControllerApis`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use super::request::{
 use crate::generated::{RemoveTopicRecord, TopicRecord};
 use crate::image::{ConfigResource, LeaderRecovery, PartitionState};
 
-/// Most partitions that one request may create.
+/// Maximum number of partitions that one request may create.
 const PARTITIONS_MAX: u64 = 10_000;
 /// Only the quorum writes to this topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -99,7 +99,8 @@ impl Op<'_> {
             id,
             partitions: u32::try_from(states.len()).expect("at most 10,000 partitions"),
             replication_factor: states.first().map_or(0, |state| {
-                u32::try_from(state.replicas.len()).expect("at most as many as brokers")
+                u32::try_from(state.replicas.len())
+                    .expect("there are no more replicas than brokers")
             }),
             configs: self.with_layers(&configs, |layers| self.rules.topic_configs(layers)),
         };
@@ -155,7 +156,7 @@ impl Op<'_> {
             .filter(|b| !self.sessions.is_shutting_down(b.id) && b.has_uncordoned_dirs())
             .map(|b| UsableBroker { id: b.id, rack: b.rack.clone(), fenced: b.fenced })
             .collect();
-        let partitions = usize::try_from(partitions).expect("32 bits fit");
+        let partitions = usize::try_from(partitions).expect("u32 fits in usize");
         place(&usable, partitions, replicas, self.rng)
     }
 
@@ -218,7 +219,7 @@ impl Op<'_> {
         Ok(states.into_values().collect())
     }
 
-    /// Checks the replicas of a partition that the client chose.
+    /// Validates the manual replica assignment of one partition.
     pub(super) fn check_assignment(
         &self,
         brokers: &[i32],
@@ -398,7 +399,7 @@ impl Op<'_> {
             }
             chosen => chosen.as_ref(),
         };
-        self.allowance.take(usize::try_from(more).expect("32 bits fit"))?;
+        self.allowance.take(usize::try_from(more).expect("u32 fits in usize"))?;
         let factor = i16::try_from(replicas).unwrap_or(i16::MAX);
         let invalid_factor = |why| ApiError::new(ErrorCode::InvalidReplicationFactor, why);
         let mut states = Vec::new();

@@ -1,6 +1,6 @@
 //! Applies records to an image.
 //!
-//! A record that does not match the image is an error.
+//! A record that is inconsistent with the image is an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use crate::generated::{
 use crate::record::Record;
 
 impl ClusterImage {
-    /// Applies a batch of the log: records with consecutive offsets from `base`.
+    /// Applies one log batch: records with consecutive offsets starting at `base`.
     pub fn apply_batch<'a>(
         &mut self,
         base: Offset,
         epoch: LeaderEpoch,
         records: impl IntoIterator<Item = &'a Record>,
     ) -> Result<(), ApplyError> {
-        assert!(self.end <= base, "metadata batches are applied in order");
+        assert!(self.end <= base, "metadata batches must be applied in order");
         let mut offset = base;
         for record in records {
             self.apply(record.message(), offset)?;
@@ -42,9 +42,9 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// Notes that everything below `end` was applied, including control batches.
+    /// Marks everything below `end` as applied, including control batches.
     pub fn advance(&mut self, end: Offset, epoch: LeaderEpoch) {
-        assert!(self.end <= end, "the end of an image never moves back");
+        assert!(self.end <= end, "the image's end offset must not decrease");
         self.end = end;
         self.epoch = epoch;
     }
@@ -135,9 +135,8 @@ impl ClusterImage {
             level => self.features.insert(name, level),
         };
         if was_kept && !self.elr_enabled() {
-            // From here on snapshots do not contain them, and they would be outdated when the
-            // feature is enabled again. Partition epochs stay the same, because no record changes
-            // the partitions.
+            // Clear the ELRs: snapshots no longer contain them, and they would be stale if the feature were enabled
+            // again. Partition epochs stay the same, because no record changes the partitions.
             self.without_elrs("", |state| state.partition_epoch)?;
         }
         Ok(())

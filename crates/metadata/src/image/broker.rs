@@ -1,6 +1,6 @@
-//! Registrations of brokers and controllers, as in the log.
+//! Broker and controller registrations, as stored in the metadata log.
 //!
-//! Whether a broker's session is alive is only known to the active controller.
+//! Only the active controller knows whether a broker's session is alive.
 
 use std::collections::BTreeMap;
 
@@ -74,23 +74,23 @@ pub struct BrokerRegistration {
     pub id: NodeId,
     /// First offset of the controller operation that registered this incarnation.
     pub epoch: BrokerEpoch,
-    /// Id of the process; new after every start.
+    /// Id of the process; changes on every start.
     pub incarnation: IncarnationId,
     /// Listeners in the order of registration.
     pub listeners: Vec<Endpoint>,
-    /// Feature levels that it supports, by name.
+    /// Supported feature levels, by name.
     pub features: BTreeMap<String, VersionRange>,
-    /// Rack, if it has one.
+    /// The broker's rack, if any.
     pub rack: Option<String>,
-    /// Whether it is fenced, and so cannot lead partitions or be in sync.
+    /// Whether the broker is fenced, and so cannot lead partitions or be in sync.
     pub fenced: bool,
-    /// Whether it is shutting down: it becomes leader of no partition and joins no ISR.
+    /// Whether the broker is in controlled shutdown, and so cannot become a leader or join an ISR.
     pub in_controlled_shutdown: bool,
-    /// Whether it was migrated from ZooKeeper mode; only in old logs.
+    /// Whether the broker was migrating from ZooKeeper mode; only in old logs.
     pub migrating_zk: bool,
-    /// Online log directories, sorted; empty in records from before directories were assigned.
+    /// Online log directories, sorted; empty in records that predate directory assignment.
     pub directories: Vec<DirectoryId>,
-    /// Directories that get no new replicas; `None` if it has not reported any (before 4.3).
+    /// Directories that get no new replicas; `None` if the broker has not reported any (before 4.3).
     pub cordoned: Option<Vec<DirectoryId>>,
 }
 
@@ -124,8 +124,7 @@ impl BrokerRegistration {
         })
     }
 
-    /// Converts to the record of a snapshot, without fields that the metadata version does not
-    /// support.
+    /// Converts to a snapshot record, omitting fields that the metadata version does not support.
     pub fn to_record(&self, version: MetadataVersion) -> Record {
         let with_directories = version.directories();
         let with_cordoned = version.cordoned_directories();
@@ -170,7 +169,7 @@ impl BrokerRegistration {
         Record::versioned(record, version.register_broker_record())
     }
 
-    /// The endpoint with a listener name.
+    /// The endpoint for a listener name.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.listeners.iter().find(|point| point.name == listener)
     }
@@ -185,13 +184,13 @@ impl BrokerRegistration {
         }
     }
 
-    /// Whether it may get new replicas (KIP-1066).
+    /// Whether the broker can host new replicas (KIP-1066).
     pub fn has_uncordoned_dirs(&self) -> bool {
         let Some(cordoned) = &self.cordoned else { return true };
         self.directories.is_empty() || self.directories.iter().any(|dir| !cordoned.contains(dir))
     }
 
-    /// The directory of a new replica until the broker has reported the actual one.
+    /// The directory assigned to a new replica until the broker reports the actual one.
     pub fn default_dir(&self) -> DirectoryId {
         match self.directories.as_slice() {
             [] => DirectoryId::MIGRATING,
@@ -200,7 +199,7 @@ impl BrokerRegistration {
         }
     }
 
-    /// Whether it can lead partitions and be in sync.
+    /// Whether the broker can lead partitions and be in sync.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -238,13 +237,13 @@ impl BrokerRegistration {
 pub struct ControllerRegistration {
     /// Node id.
     pub id: NodeId,
-    /// Id of the process; new after every start.
+    /// Id of the process; changes on every start.
     pub incarnation: IncarnationId,
-    /// Whether it was ready to migrate from ZooKeeper; only in old logs.
+    /// Whether the controller was ready to migrate from ZooKeeper; only in old logs.
     pub zk_migration_ready: bool,
     /// Listeners in the order of registration.
     pub listeners: Vec<Endpoint>,
-    /// Feature levels that it supports, by name.
+    /// Supported feature levels, by name.
     pub features: BTreeMap<String, VersionRange>,
 }
 

@@ -1,6 +1,6 @@
-//! Differences between two images, for the parts of a node that react to metadata changes.
+//! Differences between two images, for components that react to metadata changes.
 //!
-//! Shared parts of the maps are skipped, so the cost depends on the size of the change.
+//! Subtrees that the maps share are skipped, so the cost depends on the size of the change.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct PartitionDelta {
     pub state: Changed<Arc<PartitionState>>,
 }
 
-/// The difference of two images.
+/// The difference between two images.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ImageDelta {
     /// Features by name, with their levels.
@@ -60,9 +60,9 @@ pub struct ImageDelta {
     pub scram: Vec<(ScramKey, Changed<Arc<ScramCredential>>)>,
     /// Delegation tokens that were created, renewed or removed, by id.
     pub tokens: Vec<(String, Changed<Arc<DelegationToken>>)>,
-    /// The keys of those three.
+    /// The keys of the changed ACLs, SCRAM credentials and delegation tokens.
     #[deprecated(since = "0.1.1", note = "use `acls`, `scram` and `tokens`")]
-    #[allow(deprecated, reason = "for programs that still use it")]
+    #[allow(deprecated, reason = "kept for backward compatibility")]
     pub kept: Vec<super::KeptKey>,
 }
 

@@ -1,7 +1,7 @@
-//! Errors of applying a record to an image.
+//! Errors from applying a record to an image.
 //!
-//! The records in the log are committed, so each of these errors means a bug or a log that this
-//! version does not understand; the caller must stop.
+//! The records in the log are committed, so each of these errors indicates a bug or a log that this version does not
+//! understand; the caller must stop.
 
 use ottla_types::{NodeId, PartitionIndex, TopicId};
 
@@ -12,7 +12,7 @@ use crate::features::UnsupportedLevel;
 #[non_exhaustive]
 pub enum ApplyError {
     /// A field has an invalid value.
-    #[error("{record}: {field} has no meaning")]
+    #[error("{record}: invalid value in field {field}")]
     BadField {
         /// Record type.
         record: &'static str,
@@ -35,8 +35,8 @@ pub enum ApplyError {
         /// The topic.
         name: String,
     },
-    /// A topic with this name exists already.
-    #[error("Topic: {name} exists already")]
+    /// A topic with this name already exists.
+    #[error("Topic: {name} already exists")]
     TopicExists {
         /// The topic.
         name: String,
@@ -49,7 +49,7 @@ pub enum ApplyError {
         /// The partition.
         partition: PartitionIndex,
     },
-    /// The broker does not exist, or has another epoch.
+    /// The broker does not exist, or has a different epoch.
     #[error("{record}: no broker {id} with that epoch")]
     NoBroker {
         /// Record type.
@@ -64,7 +64,7 @@ pub enum ApplyError {
         id: NodeId,
     },
     /// A metadata transaction begins while another one is open.
-    #[error("BeginTransaction: one is open already")]
+    #[error("BeginTransaction: a transaction is already open")]
     TransactionOpen,
     /// A metadata transaction ends, but none is open.
     #[error("{record}: no transaction is open")]
@@ -72,7 +72,7 @@ pub enum ApplyError {
         /// Record type.
         record: &'static str,
     },
-    /// The cluster has a feature level that this release cannot run with.
+    /// The cluster has a feature level that this release does not support.
     #[error(transparent)]
     Level(#[from] UnsupportedLevel),
 }

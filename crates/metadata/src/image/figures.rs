@@ -1,9 +1,9 @@
-//! Figures of an image, for metrics only.
+//! Image statistics, for metrics only.
 
 use super::ClusterImage;
 use super::topic::{LeaderRecovery, PartitionState};
 
-/// Numbers of brokers, topics and partitions.
+/// Broker, topic and partition counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Brokers that are not fenced.
@@ -22,17 +22,17 @@ pub struct Figures {
     pub imbalanced_partitions: usize,
 }
 
-/// Number of leaders that were not elected from the ISR, since the image was created or loaded.
+/// Counts of leaders elected from outside the ISR since the image was created or loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Elections {
     /// Leaders that may lack committed records.
     pub unclean: u64,
-    /// Leaders from the ELR, which lack none (KIP-966).
+    /// Leaders elected from the ELR, which have all committed records (KIP-966).
     pub eligible: u64,
 }
 
 impl Elections {
-    /// Counts an election, if the change of the partition is one.
+    /// Counts the partition change if it is an election.
     pub(super) fn note(&mut self, old: &PartitionState, new: &PartitionState) {
         if new.leader_epoch == old.leader_epoch {
             return;
@@ -59,7 +59,7 @@ impl ClusterImage {
         }
     }
 
-    /// Leaders that were not elected from the ISR.
+    /// Counts of leaders elected from outside the ISR.
     pub fn elections(&self) -> Elections {
         self.elections
     }

@@ -1,6 +1,6 @@
 //! A hash that two nodes can compare to check that their images are equal.
 //!
-//! It is not part of Kafka or its files, and not cryptographic.
+//! It is specific to Ottla, does not appear in Kafka's files, and is not cryptographic.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub struct ImageHash(pub u64);
 impl ImageHash {
     /// The upper half, for use as a 32-bit value.
     pub fn short(self) -> u32 {
-        u32::try_from(self.0 >> 32).expect("half of the bits")
+        u32::try_from(self.0 >> 32).expect("the upper half fits in 32 bits")
     }
 }
 
@@ -32,9 +32,10 @@ impl ClusterImage {
     pub fn hash(&self) -> ImageHash {
         let mut hash = OFFSET_BASIS;
         self.write_snapshot(|record| {
-            // All records of an image were decoded or built in this version, so they can be
-            // encoded.
-            let bytes = record.encode().expect("an image holds only what its version carries");
+            // Every record of an image was decoded or built with this version, so it can be encoded.
+            let bytes = record
+                .encode()
+                .expect("an image contains only values that its metadata version can encode");
             for byte in bytes.iter() {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
             }

@@ -11,7 +11,7 @@ use super::topic::PartitionState;
 
 type Held = OrdSet<(NodeId, TopicId, PartitionIndex)>;
 
-/// The indexes.
+/// Secondary indexes over all partitions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionIndexes {
     leader: Held,
@@ -20,13 +20,12 @@ pub(crate) struct PartitionIndexes {
     leaderless: OrdSet<(TopicId, PartitionIndex)>,
     imbalanced: OrdSet<(TopicId, PartitionIndex)>,
     reassigning: OrdSet<(TopicId, PartitionIndex)>,
-    /// Topic names that are the same in metric names, by their form with underscores only.
+    /// Topic names that can collide in metric names, keyed by the name with periods replaced by underscores.
     colliding: OrdMap<String, OrdSet<TopicName>>,
 }
 
 impl PartitionIndexes {
-    /// Updates the indexes after a change of a partition from `old` to `new`; `None` if it does not
-    /// exist.
+    /// Updates the indexes after a partition changed from `old` to `new`; `None` means that it does not exist.
     pub(super) fn update(
         &mut self,
         topic: TopicId,

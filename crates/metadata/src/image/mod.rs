@@ -1,8 +1,7 @@
-//! The cluster image: the state of the metadata log, as persistent maps.
+//! The cluster image: the state described by the metadata log, held in persistent maps.
 //!
-//! Copies are cheap: the controller works on its own copy, the differences of two images can be
-//! computed, and a broker replaces its image as a whole. [`ClusterImage::apply`] is the only way to
-//! change an image.
+//! Clones are cheap: the controller works on its own copy, two images can be diffed, and a broker replaces its image
+//! atomically. [`ClusterImage::apply`] is the only way to change an image.
 
 mod apply;
 mod broker;
@@ -31,7 +30,7 @@ pub use error::ApplyError;
 pub use figures::{Elections, Figures};
 pub use hash::ImageHash;
 pub use resource::{ConfigKind, ConfigResource, QuotaEntity};
-#[allow(deprecated, reason = "for programs that still use it")]
+#[allow(deprecated, reason = "kept for backward compatibility")]
 pub use security::kept::KeptKey;
 pub use security::{
     Acl, AclFilter, DelegationToken, ScramCredential, ScramKey, ScramMechanism, TokenHmac, TokenKey,
@@ -44,7 +43,7 @@ use crate::features::{Feature, METADATA_VERSION, MetadataVersion};
 use index::PartitionIndexes;
 use security::SecurityImage;
 
-/// The state of the metadata log. See the module's description.
+/// The state described by the metadata log. See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterImage {
     features: OrdMap<String, i16>,
@@ -70,7 +69,7 @@ pub struct ClusterImage {
 }
 
 impl PartialEq for ClusterImage {
-    /// Compares the content, without the positions in the log.
+    /// Compares the content, ignoring log positions.
     fn eq(&self, other: &Self) -> bool {
         self.features == other.features
             && self.brokers == other.brokers
@@ -99,12 +98,12 @@ impl ClusterImage {
         self.epoch
     }
 
-    /// Whether no metadata was applied yet.
+    /// Whether no metadata has been applied yet.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The image without an open metadata transaction: the one that readers may see.
+    /// The image that readers may see: it excludes the changes of an open metadata transaction.
     pub fn stable(&self) -> &Self {
         self.before_transaction.as_deref().unwrap_or(self)
     }
@@ -119,7 +118,7 @@ impl ClusterImage {
         self.features.get(METADATA_VERSION).and_then(|level| MetadataVersion::from_level(*level))
     }
 
-    /// Finalized level of a feature; 0 when it is off.
+    /// Finalized level of a feature; 0 if it is disabled.
     pub fn feature(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
@@ -150,9 +149,9 @@ impl ClusterImage {
         self.brokers.get(&id).is_some_and(|broker| broker.is_active())
     }
 
-    /// Whether this process of the broker is registered. Until then the metadata is about an
-    /// earlier process: a partition that it led may have had another leader since, and this process
-    /// may have lost records of its last epoch that others have.
+    /// Whether this incarnation of the broker is registered. Until it is, the metadata describes an earlier
+    /// incarnation: a partition that the broker led may have had another leader since, and the broker may have lost
+    /// records of its last epoch that other replicas have.
     pub fn is_registered(&self, id: NodeId, process: IncarnationId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| broker.incarnation == process)
     }
@@ -172,7 +171,7 @@ impl ClusterImage {
         &self.topics
     }
 
-    /// Ids of topics by name, in order of the names.
+    /// Topic ids by name, sorted by name.
     pub fn topic_ids(&self) -> &OrdMap<TopicName, TopicId> {
         &self.topic_ids
     }
@@ -218,7 +217,7 @@ impl ClusterImage {
         &self.quotas
     }
 
-    /// First producer id after all allocated blocks; `None` if no block was allocated yet.
+    /// First producer id after all allocated blocks; `None` if no block has been allocated yet.
     pub fn next_producer_id(&self) -> Option<ProducerId> {
         self.next_producer_id
     }

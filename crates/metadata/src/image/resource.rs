@@ -9,7 +9,7 @@ use std::fmt;
 pub enum ConfigKind {
     /// A topic.
     Topic = 2,
-    /// A broker, or the default of all brokers if the name is empty.
+    /// A broker, or the cluster-wide default if the name is empty.
     Broker = 4,
     /// Log levels of a broker; never stored.
     BrokerLogger = 8,
@@ -54,8 +54,7 @@ impl ConfigKind {
 pub struct ConfigResource {
     /// Kind.
     pub kind: ConfigKind,
-    /// Topic name, broker id in decimal, group or subscription name; empty for the default of all
-    /// brokers.
+    /// Topic name, broker id in decimal, or group or subscription name; empty for the cluster-wide broker default.
     pub name: String,
 }
 
@@ -75,7 +74,7 @@ impl ConfigResource {
         Self::new(ConfigKind::Broker, id.to_string())
     }
 
-    /// The dynamic default of all brokers.
+    /// The cluster-wide dynamic default for brokers.
     pub fn every_broker() -> Self {
         Self::new(ConfigKind::Broker, "")
     }

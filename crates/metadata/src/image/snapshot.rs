@@ -1,8 +1,8 @@
-//! Converts images to and from the records of snapshots, in Kafka's order.
+//! Converts images to and from snapshot records, in Kafka's order.
 //!
-//! Order: features (metadata.version first), brokers, controllers, topics each with its
-//! partitions, configs, client quotas, producer ids, ACLs, SCRAM credentials, delegation tokens.
-//! The quorum writes the header and footer of the snapshot file.
+//! Order: features (metadata.version first), brokers, controllers, topics (each followed by its partitions), configs,
+//! client quotas, producer ids, ACLs, SCRAM credentials, delegation tokens. The quorum writes the snapshot file's
+//! header and footer.
 
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -23,14 +23,14 @@ pub struct SnapshotLoader {
 }
 
 impl SnapshotLoader {
-    /// Starts to load the snapshot that covers the log below `end`, whose last batch is of `epoch`.
+    /// Starts loading a snapshot that covers the log below `end` and whose last batch has `epoch`.
     pub fn new(end: Offset, epoch: LeaderEpoch) -> Self {
         Self { image: ClusterImage::new(), end, epoch }
     }
 
     /// Applies the next record.
     pub fn add(&mut self, record: &Record) -> Result<(), ApplyError> {
-        // As in Kafka, brokers in a snapshot count as registered at the last offset that it covers.
+        // As in Kafka, brokers in a snapshot are treated as registered at its last offset.
         let last = Offset(self.end.0.saturating_sub(1));
         self.image.apply(record.message(), last)
     }
@@ -43,8 +43,8 @@ impl SnapshotLoader {
 }
 
 impl ClusterImage {
-    /// Passes all records of a snapshot of the stable image to `write`. There are none before the
-    /// bootstrap records were applied.
+    /// Passes every snapshot record of the stable image to `write`. Writes nothing until the bootstrap records have
+    /// been applied.
     pub fn write_snapshot(&self, mut write: impl FnMut(Record)) {
         let image = self.stable();
         let Some(version) = image.metadata_version() else { return };
@@ -135,7 +135,7 @@ impl ClusterImage {
 }
 
 impl QuotaEntity {
-    /// Converts the entity to its form in records.
+    /// Converts the entity to its record representation.
     pub(crate) fn to_data(&self) -> Vec<client_quota_record::EntityData> {
         let entries = self.0.iter();
         entries

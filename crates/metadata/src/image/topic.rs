@@ -1,6 +1,6 @@
-//! Topics and their partitions, as in the log.
+//! Topics and their partitions, as stored in the metadata log.
 //!
-//! The controller decides how the state of a partition may change.
+//! The controller decides how a partition's state may change.
 
 use std::sync::Arc;
 
@@ -141,8 +141,8 @@ impl PartitionState {
         Ok(next)
     }
 
-    /// Converts to the record of a snapshot or a new topic. Eligible leader replicas are only
-    /// written while that feature is enabled; directories only if the metadata version has them.
+    /// Converts to a record for a snapshot or a new topic. Eligible leader replicas are written only if that feature is
+    /// enabled, and directories only if the metadata version supports them.
     pub fn to_record(
         &self,
         topic: TopicId,
@@ -196,25 +196,25 @@ impl PartitionState {
         self.leader == Some(node) || self.isr.contains(&node) || self.elr.contains(&node)
     }
 
-    /// Whether a replica that is not lost is in sync or eligible to lead, so that it can be elected
-    /// without a look at the logs.
+    /// Whether the ISR or ELR has a replica whose directory is not lost, so that a leader can be elected without
+    /// inspecting the logs.
     pub fn has_eligible_replica(&self) -> bool {
         let mut eligible = self.isr.iter().chain(&self.elr);
         eligible.any(|node| self.directory(*node) != Some(DirectoryId::LOST))
     }
 
-    /// Checks what a decision of the controller must leave behind; `old` is the state before it.
+    /// Asserts the invariants that every controller change must preserve; `old` is the previous state.
     ///
     /// # Panics
-    /// If an epoch went back, or a broker is in sync without being a replica.
+    /// Panics if an epoch decreased, or an ISR member is not a replica.
     pub(crate) fn check_follows(&self, old: &Self) {
-        assert!(old.leader_epoch <= self.leader_epoch, "the leader epoch went back");
-        assert!(old.partition_epoch <= self.partition_epoch, "the partition epoch went back");
+        assert!(old.leader_epoch <= self.leader_epoch, "the leader epoch decreased");
+        assert!(old.partition_epoch <= self.partition_epoch, "the partition epoch decreased");
         let strange =
             |state: &Self, node| state.isr.contains(node) && !state.replicas.contains(node);
-        // Another controller may have written such a state before.
+        // Tolerate existing violations, which another controller may have written.
         let found = self.isr.iter().find(|node| strange(self, node) && !strange(old, node));
-        assert!(found.is_none(), "{found:?} is in sync without being a replica");
+        assert!(found.is_none(), "{found:?} is in the ISR but is not a replica");
     }
 
     /// Whether a reassignment is in progress.
@@ -228,7 +228,7 @@ impl PartitionState {
 pub struct TopicImage {
     /// Name.
     pub name: TopicName,
-    /// Id; new if a topic is deleted and created again.
+    /// The topic id; it changes if the topic is deleted and recreated.
     pub id: TopicId,
     /// Partitions by index.
     pub partitions: OrdMap<PartitionIndex, Arc<PartitionState>>,
@@ -241,17 +241,17 @@ impl TopicImage {
     }
 }
 
-/// Node ids of a record; `None` if one is negative.
+/// Converts node ids from a record; `None` if any is negative.
 pub(crate) fn nodes(raw: &[i32]) -> Option<Vec<NodeId>> {
     raw.iter().map(|id| NodeId::from_wire(*id)).collect()
 }
 
-/// Node ids for a record.
+/// Converts node ids for a record.
 pub(crate) fn raw_nodes(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|id| id.to_wire()).collect()
 }
 
-/// Directories of the replicas; an empty list, or zeros only, means that they are not known yet.
+/// Converts the replicas' directory ids. An empty or all-zero list means that they are not known yet.
 fn directories(raw: &[Uuid], replicas: usize) -> Option<Vec<DirectoryId>> {
     if raw.iter().all(|dir| dir.is_zero()) {
         return Some(vec![DirectoryId::MIGRATING; replicas]);

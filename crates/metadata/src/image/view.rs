@@ -53,7 +53,7 @@ impl ClusterImage {
         alive.filter_map(move |broker| Some((broker, broker.endpoint(listener)?)))
     }
 
-    /// The broker's endpoint for this listener, also if it is fenced.
+    /// The broker's endpoint for this listener, even if the broker is fenced.
     pub fn endpoint(&self, node: NodeId, listener: &str) -> Option<&Endpoint> {
         self.broker(node)?.endpoint(listener)
     }
@@ -92,8 +92,7 @@ impl ClusterImage {
         }
     }
 
-    /// Dynamic configs of a broker, highest precedence first: its own, then the default of all
-    /// brokers.
+    /// A broker's dynamic configs, highest precedence first: per-broker, then the cluster-wide default.
     pub fn broker_config_layers(&self, node: NodeId) -> [Arc<BTreeMap<String, String>>; 2] {
         let layer = |resource| self.config(&resource).cloned().unwrap_or_default();
         [layer(ConfigResource::broker(node)), layer(ConfigResource::every_broker())]

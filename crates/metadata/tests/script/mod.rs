@@ -1,9 +1,9 @@
-//! Runs a controller by script: each line is a request, and the text below it shows the results.
+//! Drives a controller with a script: each line is a request, and the transcript shows its results below it.
 //!
-//! Everything is committed at once unless the script holds commits back. After every line the image
-//! that was loaded from the bytes of the log must equal the controller's own.
+//! Everything is committed immediately unless the script holds commits back. After every line, the image replayed from
+//! the log's bytes must equal the controller's image.
 
-#![allow(clippy::unwrap_used, reason = "a script that cannot be read is a broken test")]
+#![allow(clippy::unwrap_used, reason = "an unparsable script fails the test")]
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -62,7 +62,7 @@ impl ConfigRules for FewConfigs {
     }
 }
 
-/// With a balance interval the session timeout is longer than any script.
+/// Creates a controller. With a balance interval, the session timeout is longer than any script.
 fn controller(balance_interval: Option<Duration>, tokens: Option<TokenRules>) -> Controller {
     let mut config = ControllerConfig::new(NodeId(1), "c", [1, 2, 3, 4]);
     config.default_partitions = 2;
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// Becomes active in this epoch; the first batch of an epoch takes one offset.
+    /// Activates the controller in this epoch; the first batch of an epoch occupies one offset.
     pub(crate) fn activate(&mut self, epoch: u32, dead: Vec<NodeId>) {
         self.log.push(Record::new(generated::NoOpRecord {}));
         let end = Offset(self.log.len() as u64);
@@ -119,7 +119,7 @@ impl World {
         self.controller.activate(self.now, activation);
     }
 
-    /// Handles the controller's outputs and adds them to the text.
+    /// Handles the controller's outputs and appends them to the transcript.
     pub(crate) fn drain(&mut self) {
         while let Some(output) = self.controller.poll_output() {
             match output {
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Both clocks of a script show the same.
+    /// The wall-clock time, which in scripts equals the monotonic time.
     fn wall(&self) -> WallTime {
         WallTime::from_millis(self.now.as_millis().try_into().unwrap())
     }
@@ -163,7 +163,7 @@ impl World {
     /// Passes a line to the controller: a request, or a new time.
     pub(crate) fn ask(&mut self, line: &str) {
         if let Some(time) = line.strip_prefix("at ") {
-            // Time never goes back, even if a script says so.
+            // Time never moves backwards, even if the script specifies an earlier time.
             self.now = self.now.max(MonoTime::from_millis(time.parse().unwrap()));
             self.controller.set_wall_time(self.wall());
             self.controller.handle_timeout(self.now);
@@ -224,7 +224,7 @@ pub(crate) fn features() -> BTreeMap<String, features::VersionRange> {
     supported_features()
 }
 
-/// The directory of a broker in scripts: its id with a digit.
+/// A directory id in scripts; `number` is the broker id followed by one digit.
 pub(crate) fn dir(number: u64) -> DirectoryId {
     DirectoryId(Uuid::from_parts(0xd1, number))
 }

@@ -1,4 +1,4 @@
-//! Parses lines of a script as requests.
+//! Parses script lines into requests.
 
 use ottla_metadata::controller::*;
 use ottla_metadata::*;
@@ -6,7 +6,7 @@ use ottla_types::*;
 
 use super::{dir, features, security};
 
-/// `key=value` words of a line.
+/// The arguments of a line: flags and `key=value` pairs.
 pub(super) struct Words<'a>(pub(super) Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -28,7 +28,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// The request of one line.
+/// Parses one line into a request.
 pub(super) fn request(line: &str, image: &ClusterImage) -> Request {
     let mut plain = line.split_whitespace();
     let (verb, name) = (plain.next().unwrap(), plain.next().unwrap_or_default());
@@ -47,8 +47,8 @@ pub(super) fn request(line: &str, image: &ClusterImage) -> Request {
     }
 }
 
-/// The report of a line such as `log t-0 by=2 epochs=3:70,1:40 uncertain`: leader epochs with their end offsets.
-/// `emptied=70` is a log whose records were all deleted.
+/// Parses a log report such as `log t-0 by=2 epochs=3:70,1:40 uncertain`, which lists leader epochs with their end
+/// offsets. `emptied=70` is a log whose records were all deleted.
 pub(super) fn log(line: &str, image: &ClusterImage) -> ((NodeId, BrokerEpoch), ReplicaLog) {
     let words = Words(line.split_whitespace().collect());
     let (topic, partition) = words.0.get(1).unwrap().rsplit_once('-').unwrap();
@@ -177,7 +177,7 @@ fn of_settings(verb: &str, name: &str, words: &Words<'_>) -> Request {
             )],
             validate_only: words.has("dry"),
         }),
-        other => panic!("no such line: {other}"),
+        other => panic!("unknown command: {other}"),
     }
 }
 
@@ -279,7 +279,7 @@ fn resource(name: &str) -> ConfigResource {
         "topic" => ConfigKind::Topic,
         "broker" => ConfigKind::Broker,
         "group" => ConfigKind::Group,
-        other => panic!("no such resource: {other}"),
+        other => panic!("unknown resource type: {other}"),
     };
     ConfigResource::new(kind, name)
 }

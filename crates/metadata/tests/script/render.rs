@@ -1,4 +1,4 @@
-//! Shows records and responses as short text.
+//! Renders records and responses as short text.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use ottla_types::*;
 
 use super::security;
 
-/// A record: its name, and the fields that are not at their default.
+/// Renders a record: its name and its non-default fields.
 pub(super) fn record(record: &Record, image: &ClusterImage) -> String {
     use MetadataRecord as M;
     let mut text = match record.message() {
@@ -117,7 +117,7 @@ pub(super) fn outcome(result: &Outcome) -> String {
     result.as_ref().map_or_else(error, |()| "ok".to_owned())
 }
 
-/// A response on one line.
+/// Renders a response as one line.
 pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
     let parts: Vec<String> = match response {
         Response::Refused(refused) => vec![error(refused)],

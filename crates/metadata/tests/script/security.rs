@@ -1,9 +1,9 @@
-//! Lines about ACLs, SCRAM credentials and delegation tokens, and their responses.
+//! Script commands for ACLs, SCRAM credentials and delegation tokens, and their responses.
 //!
-//! An ACL or a filter is one word of Kafka's codes and names, in the order resource type, pattern
-//! type, name, principal, host, operation, permission type; an empty name stands for any. A
-//! credential is `+user/mechanism/iterations`, or `-user/mechanism` to delete it. A token is named by
-//! its place among the tokens in order of their ids.
+//! An ACL or filter is one argument of slash-separated Kafka codes and names: resource type, pattern type, name,
+//! principal, host, operation, permission type. An empty name matches any. A credential is
+//! `+user/mechanism/iterations`, or `-user/mechanism` to delete it. A token is identified by its index among the
+//! tokens, sorted by id.
 
 use ottla_metadata::controller::*;
 use ottla_metadata::*;
@@ -12,7 +12,7 @@ use ottla_types::*;
 use super::parse::Words;
 use super::render::{error, outcome};
 
-/// The settings of tokens in scripts.
+/// The delegation token settings for scripts.
 pub(super) fn token_rules() -> TokenRules {
     TokenRules {
         key: TokenKey::new(&Secret::from("a-secret")),
@@ -105,7 +105,7 @@ fn scram<'a>(words: impl Iterator<Item = &'a str>) -> AlterScram {
     request
 }
 
-/// A record of this part; `None` for others.
+/// Renders a security record; `None` for other records.
 pub(super) fn record(message: &MetadataRecord) -> Option<String> {
     use MetadataRecord as M;
     Some(match message {
@@ -138,7 +138,7 @@ pub(super) fn record(message: &MetadataRecord) -> Option<String> {
     })
 }
 
-/// The parts of a response to these requests.
+/// Renders the parts of a response to a security request.
 pub(super) fn response(response: &Response) -> Vec<String> {
     match response {
         Response::AclsCreated(results) => results.iter().map(outcome).collect(),
@@ -168,6 +168,6 @@ pub(super) fn response(response: &Response) -> Vec<String> {
             )]
         }
         Response::TokenExpires(at) => vec![format!("until {}", at.as_millis())],
-        other => panic!("not about security: {other:?}"),
+        other => panic!("not a security response: {other:?}"),
     }
 }

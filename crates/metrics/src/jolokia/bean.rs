@@ -12,18 +12,18 @@ use crate::object_name::Name;
 use crate::registry::Registry;
 use crate::snapshot::Series;
 
-/// A snapshot of all MBeans, taken at the first access.
+/// A snapshot of all MBeans, taken on first access.
 pub(super) struct Beans<'a> {
     registry: &'a Registry,
     now: Duration,
-    /// By canonical name.
+    /// Keyed by canonical name.
     found: OnceCell<BTreeMap<String, Bean>>,
 }
 
 /// One MBean.
 pub(super) struct Bean {
     pub(super) name: Name,
-    /// Its series: one, or several that are its attributes.
+    /// A single series, or one series per attribute.
     series: Vec<Series>,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Beans<'a> {
         self.found.get_or_init(|| {
             let mut found: BTreeMap<String, Bean> = BTreeMap::new();
             for series in self.registry.read(self.now) {
-                // Metrics that Kafka does not have, have no object name.
+                // Metrics that do not exist in Kafka have no object name.
                 let Ok(name) = Name::parse(&series.object_name()) else { continue };
                 let new = || Bean { name: name.clone(), series: Vec::new() };
                 found.entry(canonical(&name)).or_insert_with(new).series.push(series);
@@ -81,7 +81,7 @@ impl Bean {
         self.series.iter().flat_map(Series::attributes).map(json).collect()
     }
 
-    /// Its description for `list`.
+    /// The MBean's description for a `list` response.
     pub(super) fn description(&self) -> Value {
         let describe = |(name, value): (String, Value)| {
             let of =

@@ -1,7 +1,8 @@
-//! Processing parameters: limits and format of values. They are in the query of a GET or POST, and in each request of a
-//! body, which takes precedence.
+//! Jolokia's processing parameters, which limit and format values. They can be set in the query string of a GET or
+//! POST, or per request in the body, which takes precedence.
 //!
-//! `callback` is not supported: with it, any web page could read data that is only for this machine.
+//! `callback` (JSONP) is not supported, because it would let any web page read data that is meant only for this
+//! machine.
 
 use serde_json::{Map, Value, json};
 
@@ -12,36 +13,36 @@ use super::Failure;
 pub(super) struct Options {
     /// Errors are returned in place of values that cannot be read.
     pub(super) ignores_errors: bool,
-    /// Names are shown with their properties in alphabetical order.
+    /// Object names list their properties in alphabetical order.
     pub(super) canonical: bool,
     pub(super) max_depth: usize,
     /// Maximum number of entries in a list or map.
     max_collection_size: usize,
     /// Maximum number of lists and maps.
     max_objects: usize,
-    /// Whole numbers are sent as texts, for clients that keep only 53 bits of a number.
+    /// Integers are serialized as strings, for clients whose numbers have only 53 bits of precision.
     long_as_text: bool,
     includes_stack_trace: bool,
     serializes_exception: bool,
     leaves_request_out: bool,
-    /// Whether the response has the content type text.
+    /// Whether the response's content type is `text/plain`.
     is_text: bool,
 }
 
 impl Options {
-    /// These parameters, with those of a query.
+    /// Applies the parameters of a query string.
     ///
     /// # Errors
-    /// A sentence that describes an invalid value.
+    /// Returns a message if a value is invalid.
     pub(super) fn with_query(mut self, query: &[(String, String)]) -> Result<Self, String> {
         query.iter().try_for_each(|(name, value)| self.take(name, value))?;
         Ok(self)
     }
 
-    /// These parameters, with those in the `config` of a request.
+    /// Applies the parameters in a request's `config`.
     ///
     /// # Errors
-    /// A sentence that describes an invalid value.
+    /// Returns a message if a value is invalid.
     pub(super) fn with_config(mut self, config: &Value) -> Result<Self, String> {
         for (name, value) in
             config.as_object().into_iter().flatten().filter(|(_, it)| !it.is_null())
@@ -63,7 +64,7 @@ impl Options {
             "false" | "off" | "no" | "n" | "0" => Ok(false),
             _ => Err(wrong()),
         };
-        // As in Java, negative numbers are accepted; they have no meaning here.
+        // As in Java, negative numbers are accepted; they mean unlimited.
         let limit = || {
             let limit = value.parse::<i32>().map_err(|_| wrong())?;
             Ok::<_, String>(usize::try_from(limit).unwrap_or_default())
@@ -81,7 +82,7 @@ impl Options {
                     _ => return Err(wrong()),
                 }
             }
-            // For errors of the running program alone, which there are none of.
+            // `runtime` requests stack traces only for runtime exceptions, which never occur here.
             "includeStackTrace" => self.includes_stack_trace = value != "runtime" && flag()?,
             "serializeException" => self.serializes_exception = flag()?,
             "includeRequest" => self.leaves_request_out = !flag()?,
@@ -105,7 +106,7 @@ impl Options {
         !self.leaves_request_out
     }
 
-    /// An error in a response. It has no Java stack, so its trace is only the first line.
+    /// The error fields of a response. There is no Java stack, so the stack trace has only its first line.
     pub(super) fn error(&self, failure: &Failure) -> Map<String, Value> {
         let mut fields = failure.fields();
         if self.includes_stack_trace {
@@ -120,17 +121,18 @@ impl Options {
         fields
     }
 
-    /// Limits a value to the maximum depth and size. Deeper lists and maps become texts, by `text_of`.
+    /// Truncates a value to the maximum depth and size. Deeper lists and maps are converted to strings with
+    /// `stringify`.
     pub(super) fn limited(&self, value: Value, text_of: fn(&Value) -> String) -> Value {
         Limit { options: self, text_of, objects: 0 }.part(value, 0)
     }
 }
 
-/// State of the conversion of a value.
+/// State for applying the limits to one value.
 struct Limit<'a> {
     options: &'a Options,
     text_of: fn(&Value) -> String,
-    /// Number of lists and maps so far.
+    /// Number of lists and maps visited so far.
     objects: usize,
 }
 

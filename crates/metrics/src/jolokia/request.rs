@@ -1,4 +1,4 @@
-//! Jolokia requests: parsed from the path of a GET or from JSON, and repeated in responses.
+//! Jolokia requests: parsed from a GET path or from JSON, and echoed in responses.
 
 use serde_json::{Map, Value, json};
 
@@ -24,7 +24,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// How lists and maps below the maximum depth are shown, as in Jolokia's agent.
+    /// The function that converts lists and maps beyond the maximum depth to strings, as in Jolokia's agent.
     pub(super) fn text_of(&self) -> fn(&Value) -> String {
         match self {
             Self::List(_) => |_| "1".to_owned(),
@@ -37,7 +37,7 @@ impl Action {
 /// The requested attributes.
 #[derive(Debug)]
 pub(super) enum Attributes {
-    /// A single attribute: the response has only its value.
+    /// A single attribute: the response contains only its value.
     One([String; 1]),
     /// Several attributes; an empty list means all.
     Many(Vec<String>),
@@ -67,14 +67,14 @@ impl Attributes {
 }
 
 impl Request {
-    /// Reads `type/argument/...`.
+    /// Parses a path of the form `type/argument/...`.
     ///
     /// # Errors
-    /// A sentence that describes the error.
+    /// Returns a message if the request is invalid.
     pub(super) fn from_path(path: &str, options: Options) -> Result<Self, String> {
         let mut parts = split(path).into_iter();
         let kind = parts.next().unwrap_or_default();
-        let mut next = |what: &str| parts.next().ok_or_else(|| format!("{kind} needs {what}"));
+        let mut next = |what: &str| parts.next().ok_or_else(|| format!("{kind} requires {what}"));
         let action = match kind.as_str() {
             "" | "version" => Action::Version,
             "search" => Action::Search(Name::parse(&next("a pattern")?)?),
@@ -103,15 +103,15 @@ impl Request {
         Ok(Self { action, options })
     }
 
-    /// Parses an object of a POST; `options` are those of the query.
+    /// Parses one request object of a POST body; `options` come from the query string.
     ///
     /// # Errors
-    /// A sentence that describes the error.
+    /// Returns a message if the request is invalid.
     pub(super) fn from_json(request: &Value, options: Options) -> Result<Self, String> {
         let field = |name: &str| request.get(name).and_then(Value::as_str);
-        let kind = field("type").ok_or("A request needs a type")?;
+        let kind = field("type").ok_or("A request requires a type")?;
         let needs =
-            |name: &str| field(name).ok_or_else(|| format!("{kind} requests need `{name}`"));
+            |name: &str| field(name).ok_or_else(|| format!("{kind} requests require `{name}`"));
         let path = || match request.get("path") {
             Some(Value::Array(steps)) => {
                 steps.iter().filter_map(Value::as_str).map(str::to_owned).collect()
@@ -147,7 +147,7 @@ impl Request {
         Ok(Self { action, options })
     }
 
-    /// The request in the form in which the response repeats it.
+    /// The request as it is echoed in the response.
     pub(super) fn echo(&self) -> Value {
         let mut fields = Map::new();
         let mut put = |name: &str, value: Value| {

@@ -1,6 +1,6 @@
-//! Requests and the answers that Jolokia 2.5.0 in front of Apache Kafka 4.3.1 gives to them.
+//! Compares responses with those of Jolokia 2.5.0 attached to Apache Kafka 4.3.1.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use super::*;
 use crate::table;
@@ -26,7 +26,7 @@ fn jolokia() -> Jolokia {
     Jolokia { product_version: "1".to_owned(), agent_id: "me".to_owned() }
 }
 
-/// Compares fields of an answer; `expected` names those that matter.
+/// Asserts that the response contains the fields in `expected`; other fields are ignored.
 #[track_caller]
 fn check(reply: &JolokiaReply, expected: &str) {
     assert_eq!(reply.status, 200, "{reply:?}");
@@ -208,7 +208,7 @@ fn parameters_come_with_the_query_and_with_each_request() {
     );
     let wrong = post(&[("maxDepth", "forty-two")], unknown);
     assert_eq!((wrong.status, wrong.body.contains("maxDepth")), (400, true));
-    // For proxies that change paths.
+    // The `p` parameter is for proxies that rewrite paths.
     let path = [("p".to_owned(), "/read/kafka.server:type=raft-metrics/current-state".to_owned())];
     check(&jolokia().get(&registry(), NOW, "", &path), r#"{"value": "leader"}"#);
 }

@@ -1,4 +1,4 @@
-//! The part of OpenTelemetry's protocol that is read and written, under its field numbers.
+//! The subset of OpenTelemetry's protobuf messages that this crate reads and writes.
 
 use prost::{Message, Oneof};
 
@@ -76,10 +76,10 @@ pub(super) struct Histogram {
 pub(super) struct NumberPoint {
     #[prost(message, repeated, tag = "7")]
     pub(super) attributes: Vec<KeyValue>,
-    /// Nanoseconds since 1970 at which counting began.
+    /// When counting started, in nanoseconds since the Unix epoch.
     #[prost(fixed64, tag = "2")]
     pub(super) start: u64,
-    /// The same of this value.
+    /// When the value was sampled, in nanoseconds since the Unix epoch.
     #[prost(fixed64, tag = "3")]
     pub(super) time: u64,
     #[prost(oneof = "Number", tags = "4, 6")]

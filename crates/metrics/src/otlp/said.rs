@@ -1,15 +1,16 @@
-//! Parses the response of an OpenTelemetry collector: how many items it rejected, or why it refused the whole request.
+//! Parses an OpenTelemetry collector's response: how many items it rejected, or why it rejected the entire request.
 
 use prost::Message;
 
-/// The error message in the body of a response; `None` if there is no error.
+/// Extracts the error message from a response body; `None` if there is none. `is_success` is whether the HTTP status
+/// was 2xx.
 pub fn collector_said(is_taken: bool, body: &[u8]) -> Option<String> {
     let text = if is_taken {
         let partial = Taken::decode(body).ok()?.partial_success?;
         let why = &partial.message;
         match partial.rejected {
             0 => why.clone(),
-            rejected => format!("{rejected} were not taken: {why}"),
+            rejected => format!("{rejected} items were rejected: {why}"),
         }
     } else {
         Refused::decode(body).ok()?.message
@@ -17,7 +18,7 @@ pub fn collector_said(is_taken: bool, body: &[u8]) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// `ExportMetricsServiceResponse`, and that of traces.
+/// `ExportMetricsServiceResponse` or `ExportTraceServiceResponse`.
 #[derive(Clone, PartialEq, Message)]
 struct Taken {
     #[prost(message, optional, tag = "1")]
@@ -49,7 +50,7 @@ mod tests {
             let partial_success = Some(Partial { rejected, message: message.to_owned() });
             collector_said(true, &Taken { partial_success }.encode_to_vec())
         };
-        assert_eq!(taken(3, "too old").as_deref(), Some("3 were not taken: too old"));
+        assert_eq!(taken(3, "too old").as_deref(), Some("3 items were rejected: too old"));
         assert_eq!(taken(0, "use gRPC").as_deref(), Some("use gRPC"));
         assert_eq!((taken(0, ""), collector_said(true, b"")), (None, None));
         let refused = Refused { message: "no tenant".to_owned() }.encode_to_vec();

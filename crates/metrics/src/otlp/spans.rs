@@ -1,4 +1,4 @@
-//! Requests as spans of OpenTelemetry, for a collector of traces.
+//! Encodes requests as OpenTelemetry spans for a trace collector.
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use prost::Message;
 use super::messages::{KeyValue, Resource};
 use super::write::attribute;
 
-/// One request that was traced.
+/// A traced request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Span {
-    /// Random id of the trace and its span.
+    /// A random trace ID (16 bytes) followed by the span ID (8 bytes).
     pub id: [u8; 24],
     /// Name of the operation.
     pub name: String,
-    /// Start time, since 1970.
+    /// Start time, since the Unix epoch.
     pub began: Duration,
-    /// Duration.
+    /// Duration of the request.
     pub took: Duration,
-    /// Attributes, by name.
+    /// Attribute names and values.
     pub attributes: Vec<(&'static str, String)>,
-    /// The error, if it failed.
+    /// The error, if the request failed.
     pub error: Option<&'static str>,
 }
 
-/// The body of a request to `/v1/traces`; `about` names the sender.
+/// Encodes the body of a request to `/v1/traces`. `resource_attributes` identify the sender.
 pub fn write_spans(about: &[(&str, &str)], spans: &[Span]) -> Vec<u8> {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let written = |span: &Span| WrittenSpan {
@@ -43,7 +43,7 @@ pub fn write_spans(about: &[(&str, &str)], spans: &[Span]) -> Vec<u8> {
     TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans }] }.encode_to_vec()
 }
 
-/// The span is the server's part of a call.
+/// `SPAN_KIND_SERVER`: the span covers the server side of a call.
 const SERVER: i32 = 2;
 const ERROR: i32 = 2;
 
@@ -110,7 +110,7 @@ mod tests {
             error: Some("NOT_LEADER_OR_FOLLOWER"),
         };
         let written = write_spans(&[("service.name", "ottla")], &[span]);
-        let read = TracesData::decode(&*written).expect("is whole");
+        let read = TracesData::decode(&*written).expect("the payload is valid");
         let read = &read.resource_spans[0].scope_spans[0].spans[0];
         assert_eq!(
             (read.trace_id.len(), &*read.span_id),

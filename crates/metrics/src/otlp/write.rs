@@ -1,5 +1,5 @@
-//! Writes the registry's series for an OpenTelemetry collector: with the names of `/metrics`, as cumulative sums and
-//! summaries.
+//! Encodes the registry's series for an OpenTelemetry collector, under the same names as `/metrics`, with cumulative
+//! sums and summaries.
 
 use std::time::Duration;
 
@@ -15,26 +15,26 @@ use crate::instrument::QUANTILES;
 use crate::registry::Registry;
 use crate::snapshot::{Reading, Series};
 
-/// Bytes of a point's tag and length.
+/// Allowance for a data point's protobuf tag and length prefix, in bytes.
 const POINT_HEAD: usize = 8;
 
-/// Sums count since the start.
+/// `AGGREGATION_TEMPORALITY_CUMULATIVE`: sums accumulate from the start time.
 const CUMULATIVE: i32 = 2;
 
-/// The body of a request to `/v1/metrics`. `about` names the sender; `now` is counted from any fixed moment, `started`
-/// and `time` from 1970.
+/// Encodes the body of a request to `/v1/metrics`. `resource_attributes` identify the sender. `now` is measured from
+/// any fixed origin; `times` are the start time and the current time since the Unix epoch.
 pub fn write_otlp(
     registry: &Registry,
     about: &[(&str, &str)],
     now: Duration,
     times: (Duration, Duration),
 ) -> Vec<u8> {
-    // Concatenated protobuf messages are merged to one message.
+    // Concatenated protobuf messages decode as one merged message.
     write_otlp_parts(registry, about, now, times, usize::MAX).flatten().collect()
 }
 
-/// Like [`write_otlp`], in several complete bodies of about `most` bytes at most, since collectors refuse long
-/// requests. A metric with many series may continue in the next body.
+/// Like [`write_otlp`], but splits the output into complete bodies of up to about `max_bytes`, because collectors
+/// reject large requests. A metric with many series may span several bodies.
 pub fn write_otlp_parts(
     registry: &Registry,
     about: &[(&str, &str)],
@@ -68,7 +68,7 @@ pub fn write_otlp_parts(
     })
 }
 
-/// Like [`write_otlp`], for points that are in no registry. Points of one name follow each other.
+/// Like [`write_otlp`], for points that are not in a registry. Points with the same name must be adjacent.
 pub fn write_points(
     points: &[Point],
     about: &[(&str, &str)],
@@ -182,7 +182,7 @@ mod tests {
         let parts = || write_otlp_parts(&registry, &about, Duration::ZERO, moments, most);
         let sizes: Vec<usize> = parts().map(|part| part.len()).collect();
         assert!(10 < sizes.len() && sizes.iter().all(|size| *size < most + 1_000), "{sizes:?}");
-        let read = |bytes: &[u8]| read_otlp(bytes, 64 << 20).expect("is whole");
+        let read = |bytes: &[u8]| read_otlp(bytes, 64 << 20).expect("the payload is valid");
         let together: Vec<_> = parts().flat_map(|part| read(&part)).collect();
         assert!(together.iter().all(|point| point.labels["service_instance_id"] == "1"));
         assert_eq!(together, read(&write_otlp(&registry, &about, Duration::ZERO, moments)));
@@ -198,7 +198,7 @@ mod tests {
         let about = [("service.name", "ottla")];
         let moments = (Duration::from_secs(1), Duration::from_secs(2));
         let written = write_otlp(&registry, &about, Duration::ZERO, moments);
-        let points = read_otlp(&written, 1 << 20).expect("is whole");
+        let points = read_otlp(&written, 1 << 20).expect("the payload is valid");
         let shown: Vec<_> = points
             .iter()
             .map(|point| {
@@ -213,7 +213,7 @@ mod tests {
             "ottla_metrics_dropped_series_total ottla 0",
         ];
         assert_eq!(shown, expected);
-        let whole = MetricsData::decode(&*written).expect("is whole");
+        let whole = MetricsData::decode(&*written).expect("the payload is valid");
         let metrics = &whole.resource_metrics[0].scope_metrics[0].metrics;
         let Some(Data::Summary(summary)) = &metrics[0].data else { panic!("{metrics:?}") };
         assert_eq!((summary.data_points[0].count, summary.data_points[0].sum), (1, 1.0));

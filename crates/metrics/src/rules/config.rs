@@ -1,4 +1,4 @@
-//! The keys of a jmx_exporter configuration file in YAML.
+//! The YAML schema of a jmx_exporter configuration file.
 //!
 //! Defines the keys and their types; [`super`] and [`super::rule`] apply them.
 
@@ -26,12 +26,12 @@ pub(super) struct Config {
     pub(super) exclude_object_name_attributes: BTreeMap<String, Vec<String>>,
     pub(super) metric_customizers: Vec<CustomizerConfig>,
     pub(super) rules: Option<Vec<RuleConfig>>,
-    /// Keys and values in the file without an effect.
+    /// Warnings about ignored keys and values.
     #[serde(skip)]
     pub(super) ignored: Vec<String>,
 }
 
-/// Additions to the metrics of some MBeans.
+/// Extra labels and metrics for selected MBeans.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct CustomizerConfig {
@@ -40,7 +40,7 @@ pub(super) struct CustomizerConfig {
     pub(super) extra_metrics: Option<Vec<ExtraMetric>>,
 }
 
-/// Filter for MBeans of a domain that have at least these properties.
+/// Selects the MBeans in a domain that have at least these properties.
 #[derive(Debug, Deserialize)]
 pub(super) struct BeanFilter {
     pub(super) domain: String,
@@ -48,7 +48,7 @@ pub(super) struct BeanFilter {
     pub(super) properties: BTreeMap<String, Plain>,
 }
 
-/// An additional metric without an attribute.
+/// An extra metric that is not backed by an attribute.
 #[derive(Debug, Deserialize)]
 pub(super) struct ExtraMetric {
     pub(super) name: String,
@@ -56,7 +56,7 @@ pub(super) struct ExtraMetric {
     pub(super) description: Option<String>,
 }
 
-/// Keys of one rule.
+/// The keys of one rule.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct RuleConfig {
@@ -74,7 +74,7 @@ pub(super) struct RuleConfig {
     _cache: bool,
 }
 
-/// A text that may be written as a number or boolean.
+/// A YAML scalar: a string that may also be written as a number or boolean.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Plain {
@@ -95,7 +95,7 @@ impl Plain {
     }
 }
 
-/// Keys that have no effect here: for the exporter's connections and timing, and for MBeans of the Java runtime.
+/// Keys that do not apply here: the exporter's connection, timing and JVM settings.
 const OF_THE_AGENT: [&str; 11] = [
     "autoExcludeObjectNameAttributes",
     "excludeJvmMetrics",
@@ -152,7 +152,7 @@ impl Config {
         let Loose(value) = serde_norway::from_str(text).map_err(yaml)?;
         let mut keys = match value {
             Value::Mapping(keys) => keys,
-            // An empty file is null.
+            // An empty file parses as null.
             Value::Null => Mapping::new(),
             other => return serde_norway::from_value(other).map_err(yaml),
         };
@@ -165,7 +165,7 @@ impl Config {
                 rule.as_mapping().into_iter().flat_map(|keys| unknown(keys, &KNOWN_OF_RULES, &of)),
             );
         }
-        // If a key is given by its old and new name, the new one takes precedence.
+        // If both the old and the new name of a key are present, the new one takes precedence.
         for (new, old) in [
             ("includeObjectNames", "whitelistObjectNames"),
             ("excludeObjectNames", "blacklistObjectNames"),
@@ -183,7 +183,7 @@ impl Config {
 }
 
 impl RuleConfig {
-    /// Removes values that the exporter ignores, and reports them.
+    /// Removes invalid values that the exporter ignores, and returns a warning for each.
     fn without_nonsense(&mut self) -> impl Iterator<Item = String> + use<> {
         let is_factor =
             |factor: &mut Plain| factor.clone().into_string().trim().parse::<f64>().is_err();
@@ -199,7 +199,7 @@ impl RuleConfig {
     }
 }
 
-/// Parses YAML like the exporter: the last value of a repeated key applies, and `yes` is true.
+/// Parses YAML like the exporter: the last value of a duplicate key wins, and `yes` means true.
 struct Loose(Value);
 
 impl<'de> Deserialize<'de> for Loose {
@@ -272,9 +272,10 @@ fn truth(value: Value) -> Value {
     }
 }
 
-/// Reports unknown keys. The exporter ignores them, so files may have misspelt keys and those of other releases.
+/// Returns a warning for each unknown key. The exporter ignores them, so files may contain typos and keys from other
+/// versions.
 fn unknown(keys: &Mapping, known: &[&str], of: &str) -> Vec<String> {
-    let names = keys.keys().map(|key| key.as_str().unwrap_or("that is not a text"));
+    let names = keys.keys().map(|key| key.as_str().unwrap_or("(not a string)"));
     let unknown = names.filter(|name| !known.contains(name));
     unknown.map(|name| format!("{of}unknown key {name}, which has no effect")).collect()
 }

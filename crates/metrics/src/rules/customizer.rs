@@ -1,4 +1,4 @@
-//! `metricCustomizers` add to the metrics of selected MBeans: attributes as labels, and metrics with a fixed value.
+//! `metricCustomizers` extend selected MBeans with labels taken from attributes, and with constant metrics.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,23 +15,23 @@ pub(super) struct Customizer {
     pub(super) extras: Vec<Extra>,
 }
 
-/// A metric with a fixed value.
+/// A metric with a constant value.
 #[derive(Debug)]
 pub(super) struct Extra {
     pub(super) name: String,
     pub(super) description: String,
-    /// The value in the form that rules match.
+    /// The value as the string that rule patterns match against.
     pub(super) text: String,
-    /// The number; `None` for a text.
+    /// The numeric value; `None` for a string.
     pub(super) number: Option<f64>,
 }
 
-/// Labels of metrics by the text of their MBean.
+/// Extra labels, keyed by the MBean's string form.
 pub(super) type Added = HashMap<String, Vec<(String, String)>>;
 
 impl Customizer {
     /// # Errors
-    /// It adds nothing.
+    /// Fails if the customizer has neither labels nor extra metrics.
     pub(super) fn new(config: CustomizerConfig) -> Result<Self, String> {
         if config.attributes_as_labels.is_none() && config.extra_metrics.is_none() {
             return Err("attributesAsLabels or extraMetrics is required".to_owned());
@@ -78,7 +78,7 @@ pub(super) fn of<'a>(all: &'a [Customizer], series: &Series) -> Option<&'a Custo
     all.iter().find(|customizer| customizer.is_for(series))
 }
 
-/// Values of the attributes that become labels. An MBean may have many series.
+/// Collects the values of the attributes that become labels. One MBean may consist of several series.
 pub(super) fn labels(all: &[Customizer], series: &[&Series], filter: &Filter) -> Added {
     let mut added = Added::new();
     for one in series {
@@ -99,7 +99,7 @@ pub(super) fn labels(all: &[Customizer], series: &[&Series], filter: &Filter) ->
 }
 
 impl<'a> Bean<'a> {
-    /// Of a series whose text is known, with what is added to its labels.
+    /// Creates the bean for a series from its string form, with its extra labels from `added`.
     pub(super) fn new(series: &'a Series, text: &'a str, added: &'a Added) -> Self {
         Self { series, text, labels: added.get(text).map_or(&[], Vec::as_slice) }
     }

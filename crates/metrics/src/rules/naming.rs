@@ -1,6 +1,6 @@
-//! Converts names to valid metric names, like jmx_exporter 1.x and its client library.
+//! Sanitizes metric names like jmx_exporter 1.x and its client library.
 
-/// Replaces each sequence of characters other than letters, digits, `_` and `:` by one `_`.
+/// Replaces each run of characters other than letters, digits and `:` with a single `_`.
 pub(super) fn safe(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 1);
     if name.starts_with(|char: char| char.is_ascii_digit()) {
@@ -17,10 +17,10 @@ pub(super) fn safe(name: &str) -> String {
     out
 }
 
-/// `AttributeName` as `attribute_name`.
+/// Converts `AttributeName` to `attribute_name`.
 pub(super) fn snake_case(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
-    // No underscore at the beginning, nor within a sequence of capital letters.
+    // No underscore at the start, or within a run of capital letters.
     let mut apart = true;
     for char in name.chars() {
         if char.is_uppercase() && !apart {
@@ -32,7 +32,7 @@ pub(super) fn snake_case(name: &str) -> String {
     out
 }
 
-/// Removes the suffixes that a format adds by itself for some types.
+/// Strips the suffixes that the exposition formats reserve for certain metric types.
 pub(super) fn without_ending(mut name: &str) -> &str {
     loop {
         let ending = ENDINGS.iter().find(|ending| name.ends_with(**ending));

@@ -1,4 +1,4 @@
-//! A rule: its pattern, and the resulting metric.
+//! A single rule: its pattern and the metric that it produces.
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
@@ -23,32 +23,32 @@ pub(super) struct Rule {
     infers_counters: bool,
 }
 
-/// The metric that a rule makes of an attribute.
+/// The metric that a rule produces for an attribute.
 #[derive(Debug)]
 pub(super) struct Sample {
-    /// Name without the suffix of a counter.
+    /// The name without the `_total` suffix of counters.
     pub(super) name: Box<str>,
     /// Labels in braces, or empty.
     pub(super) labels: Box<str>,
     pub(super) kind: Kind,
     /// The rule's help text, if it has one.
     pub(super) help: Option<Box<str>>,
-    /// The value, if the rule replaces that of the attribute.
+    /// The value, if the rule overrides the attribute's value.
     pub(super) value: Option<f64>,
     pub(super) factor: f64,
 }
 
 impl Rule {
     /// # Errors
-    /// Why it is invalid.
+    /// Returns a message if the rule is invalid.
     pub(super) fn new(rule: RuleConfig, config: &Config) -> Result<Self, String> {
         if rule.name.is_none() && (rule.labels.is_some() || rule.help.is_some()) {
-            return Err("labels and help need a name".to_owned());
+            return Err("labels and help require a name".to_owned());
         }
         if rule.pattern.is_none() && (rule.name.is_some() || rule.value.is_some()) {
-            return Err("a name or value needs a pattern".to_owned());
+            return Err("a name or value requires a pattern".to_owned());
         }
-        // With `.*` at the end, the result would depend on the value without need, and could not be cached.
+        // Drop a catch-all `.*` pattern: it would make the result depend on the value, which prevents caching.
         let is_default = rule.name.is_none() && rule.value.is_none();
         let pattern = rule.pattern.filter(|pattern| !(is_default && pattern == ".*"));
         let pattern = Pattern::new(pattern.as_deref().unwrap_or_default())?;
@@ -80,7 +80,7 @@ impl Rule {
         })
     }
 
-    /// Whether another value of an attribute of this MBean could change the rule's result.
+    /// Whether the rule's result for this MBean may depend on the attribute's value.
     pub(super) fn may_read_value(&self, bean: &str) -> bool {
         self.pattern.may_read_value(bean)
     }
@@ -132,7 +132,7 @@ impl Rule {
         })
     }
 
-    /// Labels in alphabetical order, like those of the client library.
+    /// Sanitizes the labels and sorts them by name, as the client library does.
     fn legal_labels(&self, pairs: Vec<(String, String)>) -> String {
         let legal = |(name, value): (String, String)| {
             (cased(safe(&name), self.lowercase_labels).replace(':', "_"), value)
@@ -140,7 +140,7 @@ impl Rule {
         let mut pairs: Vec<_> = pairs.into_iter().map(legal).collect();
         pairs.retain(|(name, _)| !name.is_empty());
         pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
-        // Repeated labels would make the output invalid; jmx_exporter fails the whole scrape then.
+        // Duplicate labels would make the output invalid. (jmx_exporter fails the entire scrape instead.)
         pairs.dedup_by(|(one, _), (other, _)| one == other);
         labels(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
     }
@@ -149,7 +149,7 @@ impl Rule {
 /// The outcome of a rule.
 #[derive(Debug)]
 pub(super) enum Verdict {
-    /// It does not match; the next rule is tried.
+    /// The rule does not match; the next rule is tried.
     Passed,
     Matched(Option<Sample>),
 }
@@ -161,7 +161,8 @@ fn cased(name: String, lower: bool) -> String {
 #[derive(Debug)]
 struct Pattern {
     whole: Regex,
-    /// The part of the pattern for the MBean, if it can be separated; if it does not match, the whole pattern does not.
+    /// The MBean part of the pattern, if it can be split off. If it does not match, the full pattern cannot match
+    /// either.
     of_bean: Option<Regex>,
     reads_value: bool,
 }
@@ -194,7 +195,7 @@ impl Pattern {
 /// Separator between an MBean and its attribute; numeric values do not contain it.
 const BEHIND_BEAN: &str = "><>";
 
-/// Whether a part of an expression can be used alone: its brackets are balanced, and it has no alternatives.
+/// Whether part of a regex is valid on its own: its brackets are balanced, and it has no top-level alternation.
 fn is_closed(part: &str) -> bool {
     let (mut depth, mut escaped) = (0_usize, false);
     for char in part.chars() {
@@ -211,13 +212,13 @@ fn is_closed(part: &str) -> bool {
     depth == 0
 }
 
-/// Whether an expression for the attribute cannot match the space in front of the value.
+/// Whether the attribute part of a regex is certain not to match the space before the value.
 fn stops_at_space(tail: &str) -> bool {
     let tail = tail.replace("\\d", "").replace("\\w", "").replace("(?:", "(");
     tail.chars().all(|char| char.is_ascii_alphanumeric() || "_-()[]|+*?".contains(char))
 }
 
-/// A template with references to groups, in the syntax of `java.util.regex.Matcher`.
+/// A replacement string with capture group references, in the syntax of `java.util.regex.Matcher`.
 #[derive(Debug)]
 struct Template(Vec<Piece>);
 
@@ -267,13 +268,13 @@ impl Template {
     }
 }
 
-/// The group reference at the beginning of the text after a `$`, and the length of its name or number.
+/// Parses the group reference that follows a `$`. Returns the group index and the length of the reference.
 fn group(text: &str, pattern: &Regex) -> Option<(usize, usize)> {
     if let Some((name, _)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
         let group = pattern.capture_names().position(|known| known == Some(name))?;
         return Some((group, name.len() + 2));
     }
-    // Takes only as many digits as give an existing group: with nine groups, `$10` is `$1` and a 0.
+    // Consume only as many digits as form an existing group number: with nine groups, `$10` is `$1` followed by `0`.
     let digits = text.len() - text.trim_start_matches(|char: char| char.is_ascii_digit()).len();
     let numbers = (1..=digits).filter_map(|length| Some((text[..length].parse().ok()?, length)));
     numbers.take_while(|(group, _)| *group < pattern.captures_len()).last()

@@ -1,6 +1,6 @@
-//! Configurations, and the lines that jmx_exporter 1.6.0 in front of Apache Kafka 4.3.1 writes by them.
+//! Compares the output for various configurations with that of jmx_exporter 1.6.0 attached to Apache Kafka 4.3.1.
 
-#![allow(clippy::unwrap_used, reason = "test code: a panic is how it fails")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::error::Error;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn registry() -> Registry {
     registry
 }
 
-/// Compares the metrics of Kafka, without HELP lines for rules that have no help text.
+/// Compares the rendered Kafka metrics with `expected`, ignoring the default HELP lines of rules without help text.
 #[track_caller]
 fn check(config: &str, expected: &str) {
     let rules = MetricsRules::parse(config).unwrap();
@@ -58,7 +58,8 @@ kafka_log_Log_Value{name="Size",partition="1",topic="orders.v1"} 22551
     let raw = MetricsRules::default().render(&registry(), Duration::ZERO, Format::Prometheus);
     let line = "kafka_server_BrokerTopicMetrics_OneMinuteRate{name=\"MessagesInPerSec\",topic=\"orders.v1\"} 0\n";
     assert!(raw.contains(line), "{raw}");
-    let help = "# HELP kafka_log_Log_Value Bytes of a partition's segments. kafka.log:name=Size,type=Log,attribute=Value\n";
+    let help = "# HELP kafka_log_Log_Value Size of the partition's log segments, in bytes. \
+         kafka.log:name=Size,type=Log,attribute=Value\n";
     assert!(raw.contains(help), "{raw}");
     for config in ["rules: [pattern: '.*']", "", "# nothing yet\n", "---\n"] {
         let same = MetricsRules::parse(config).unwrap();
@@ -196,8 +197,8 @@ fn errors_say_where_to_look() {
     check("rules: [{pattern: a}, {pattern: 'b(?!c)'}]", "rule 2, `b(?!c)`: ");
     check("rules: [{pattern: 'b(?!c)'}]", "look-around");
     check("rules: [{pattern: '(a)', name: b$2}]", "`b$2` refers to a group that does not exist");
-    check("rules: [{name: a}]", "a name or value needs a pattern");
-    check("rules: [{pattern: a, help: b}]", "labels and help need a name");
+    check("rules: [{name: a}]", "a name or value requires a pattern");
+    check("rules: [{pattern: a, help: b}]", "labels and help require a name");
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Queues the log directories of replicas that the controller must be told of (AssignReplicasToDirs).
+//! Queues the replica-to-directory assignments that must be reported to the controller (AssignReplicasToDirs).
 //!
-//! Only the newest directory of a replica is kept. The requests are sent elsewhere.
+//! Only the latest directory of each replica is kept. The requests are sent elsewhere.
 //!
-//! A replica that cannot write is assigned to a directory that its broker has not registered. Kafka's controllers and
-//! Ottla's take that for an offline one: the replica leaves the ISR, stays eligible if it was, and another one leads.
+//! A replica that cannot write is assigned to a directory id that its broker has not registered. Both Kafka's
+//! controller and Ottla's treat such a directory as offline: the replica leaves the ISR, stays eligible if it was
+//! before, and another replica becomes leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +18,10 @@ use super::LogDirectories;
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
-/// A replica whose directory the controller does not know yet.
+/// A replica-to-directory assignment that the controller does not know yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Assignment {
-    /// Where the replica is, or is about to move.
+    /// The directory that the replica is in, or is about to move to.
     pub directory: DirectoryId,
     /// The topic.
     pub topic: TopicId,
@@ -33,23 +34,25 @@ pub struct Assignment {
 pub(super) struct Assignments {
     waiting: Mutex<BTreeMap<(TopicId, PartitionIndex), DirectoryId>>,
     ready: Notify,
-    /// Served replicas that the metadata has as unable to write.
+    /// Served replicas that the metadata marks as unable to write.
     yielded: Mutex<BTreeSet<PartitionId>>,
-    /// Replicas that were still recorded as lost at the start, although their logs are intact again.
+    /// Replicas that were still marked as lost at startup, although their logs are intact again.
     restored: Mutex<BTreeSet<PartitionId>>,
-    /// The log ends of leaders that cannot write, and since when their followers have had all records before them.
+    /// For each leader that cannot write: its log end offset, and the time since which its followers have been caught
+    /// up to it.
     replicated_since: Mutex<BTreeMap<PartitionId, (Offset, MonoTime)>>,
 }
 
 /// Maximum number of assignments in one request, as in Kafka.
 const AT_ONCE: usize = 2_250;
 
-/// The id under which a directory's replicas are assigned while they cannot write: its own with every bit inverted.
+/// The placeholder id that a directory's replicas are assigned to while they are starved (cannot write): the
+/// directory's id with every bit inverted.
 pub(super) fn starved(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.bytes().map(|byte| !byte)))
 }
 
-/// The reverse of [`starved`].
+/// The inverse of [`starved`].
 pub(super) use starved as unstarved;
 
 /// The replicas of a partition whose brokers have reported that they cannot write.
@@ -70,21 +73,23 @@ fn can_yield(state: &PartitionState, image: &ClusterImage, own: NodeId) -> bool 
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Records whether new metadata has a served replica as unable to write; returns whether that has changed.
+    /// Records whether the new metadata marks a served replica as unable to write. Returns whether that changed.
     pub(crate) fn note_yielded(&self, id: PartitionId, is_yielded: bool) -> bool {
         let mut yielded = self.assignments.yielded.lock();
         if is_yielded { yielded.insert(id) } else { yielded.remove(&id) }
     }
 
-    /// Repeats a replica's assignment. Kafka's controller elects by the directory that the replica had before a request,
-    /// so if that was lost or unable to write, only the second assignment ends the time without a leader.
+    /// Resends a replica's assignment. Kafka's controller bases the election on the replica's directory before the
+    /// request, so if that directory was lost or unwritable, the partition only gets a leader after a second
+    /// assignment.
     pub(crate) fn assign_again(&self, (topic, partition): PartitionId, state: &PartitionState) {
         if let Some(directory) = state.directory(self.node.id()) {
             self.assign(Assignment { directory, topic, partition });
         }
     }
 
-    /// Reconciles those replicas. The end of a shortage may come just before that metadata is effective.
+    /// Reconciles the replicas that are marked as unable to write. A shortage may end just before the metadata that
+    /// marks them takes effect.
     pub(super) fn reconcile_yielded(&self) {
         if self.shortages().is_empty() && !self.has_full_links() {
             self.assignments.replicated_since.lock().clear();
@@ -96,7 +101,7 @@ impl<S: Storage> LogDirectories<S> {
             .for_each(|it| self.reconcile_directory(&it));
     }
 
-    /// As [`LogDirectories::reconcile_with`], in the metadata that is effective.
+    /// Calls [`LogDirectories::reconcile_with`] with the current metadata image.
     pub(super) fn reconcile_directory(&self, partition: &Partition<S>) {
         let (image, (topic, index)) = (self.node.image.load_full(), partition.id());
         if let Some(state) = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index))
@@ -105,8 +110,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Queues an assignment if the metadata does not have the directory that a served replica should have. Each accepted
-    /// assignment changes the metadata and leads here again, so the two converge.
+    /// Queues an assignment if the metadata has the wrong directory for a served replica. Each accepted assignment
+    /// changes the metadata and triggers another call, so the two converge.
     pub(crate) fn reconcile_with(
         &self,
         partition: &Partition<S>,
@@ -139,13 +144,13 @@ impl<S: Storage> LogDirectories<S> {
         self.assign(Assignment { directory, topic, partition: index });
     }
 
-    /// Records that a replica's log is intact although the metadata has it as lost.
+    /// Records that a replica's log is intact although the metadata marks it as lost.
     pub(super) fn note_restored(&self, id: PartitionId) {
         self.assignments.restored.lock().insert(id);
     }
 
-    /// Whether Kafka's controller has left a lost replica in the ELR that is still catching up. It must stay lost, or it
-    /// could be elected.
+    /// Whether this is a lost replica that Kafka's controller has left in the ELR while it is still catching up. It
+    /// must remain marked as lost, or it could be elected.
     fn is_falsely_eligible(&self, id: PartitionId, state: &PartitionState) -> bool {
         let node = self.node.id();
         state.directory(node) == Some(DirectoryId::LOST)
@@ -154,8 +159,8 @@ impl<S: Storage> LogDirectories<S> {
             && !self.assignments.restored.lock().contains(&id)
     }
 
-    /// Whether that is so for any served replica. The next start would take its log for restored, so the broker must
-    /// register as after a crash, which removes it from the ELR.
+    /// Whether any served replica is falsely eligible. The next startup would consider its log restored, so the broker
+    /// must register as after an unclean shutdown, which removes it from the ELR.
     pub(super) fn has_falsely_eligible_replicas(&self) -> bool {
         let image = self.node.image.load();
         self.partitions.all().iter().any(|partition| {
@@ -165,8 +170,8 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Whether a leader that cannot write may leave. A successor with too few in-sync replicas cannot advance the high
-    /// watermark, so it must have learned the last one, which takes a fetch.
+    /// Whether a leader that cannot write may hand over leadership. A successor with too few in-sync replicas cannot
+    /// advance the high watermark, so it must first learn the latest one, which takes a fetch.
     fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.replicated_end() else { return false };
         let (now, fetch) =
@@ -179,7 +184,7 @@ impl<S: Storage> LogDirectories<S> {
         partition.min_insync_replicas() < state.isr.len() || 2 * fetch <= now.since(since)
     }
 
-    /// Queues the directory in which a replica is, or to which it is about to move.
+    /// Queues an assignment, replacing any pending one for the same replica.
     pub(super) fn assign(&self, assignment: Assignment) {
         let key = (assignment.topic, assignment.partition);
         self.assignments.waiting.lock().insert(key, assignment.directory);
@@ -191,7 +196,7 @@ impl<S: Storage> LogDirectories<S> {
         self.assignments.ready.notified().await;
     }
 
-    /// Takes queued assignments for one request.
+    /// Dequeues as many assignments as fit in one request.
     pub fn take_assignments(&self) -> Vec<Assignment> {
         let mut waiting = self.assignments.waiting.lock();
         let mut taken = Vec::new();
@@ -206,8 +211,7 @@ impl<S: Storage> LogDirectories<S> {
         taken
     }
 
-    /// Queues assignments again that the controller did not accept, unless there is a newer directory for the same
-    /// replica.
+    /// Requeues assignments that the controller did not accept, unless a newer one is queued for the same replica.
     pub fn return_assignments(&self, assignments: Vec<Assignment>) {
         if assignments.is_empty() {
             return;

@@ -1,8 +1,8 @@
-//! The four checkpoints of each log directory: what they say, and when they must be rewritten.
+//! The four checkpoint files of each log directory: their contents, and when they must be rewritten.
 //!
-//! A line names a partition, not a log. So no line may outlive the log that it describes: recovery would take a stale
-//! log start offset for a deletion, and a stale recovery point for corruption. Lines are removed before another log
-//! gets the name, and lowered before a log is truncated.
+//! An entry identifies a partition, not a particular log, so it must not outlive the log that it describes: recovery
+//! would mistake a stale log start offset for a deletion, and a stale recovery point for corruption. Entries are
+//! removed before another log takes the same name, and lowered before a log is truncated.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -25,14 +25,14 @@ const ALL: [Checkpoint; 4] = [
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     files: [File; 4],
-    /// Partitions of an earlier run that are not open. Their lines are kept as they are.
+    /// Partitions from an earlier run that are not open. Their entries are preserved unchanged.
     held: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug, Default)]
 struct File {
     offsets: Offsets,
-    /// A write has failed, so the disk may have other lines.
+    /// The last write failed, so the file on disk may have different entries.
     uncertain: bool,
 }
 
@@ -41,7 +41,7 @@ fn index(which: Checkpoint) -> usize {
 }
 
 impl Checkpoints {
-    /// Reads the files.
+    /// Reads the checkpoint files.
     pub(super) fn read<S: Storage>(log: &LogDirectory<S>) -> Result<Self, DirectoryError> {
         let mut read = Self::default();
         for (file, which) in read.files.iter_mut().zip(ALL) {
@@ -59,32 +59,32 @@ impl Checkpoints {
         Ok(read)
     }
 
-    /// A partition's line.
+    /// Returns a partition's checkpointed offset.
     pub(super) fn get(&self, which: Checkpoint, partition: &TopicPartition) -> Option<Offset> {
         self.file(which).offsets.get(partition).copied()
     }
 
-    /// Whether the lines of a partition are still those of the last run.
+    /// Whether a partition's entries are still those of the previous run.
     pub(super) fn holds(&self, partition: &TopicPartition) -> bool {
         self.held.contains(partition)
     }
 
-    /// Whether the last write of each file has succeeded.
+    /// Whether the last write of every file succeeded.
     pub(super) fn are_written(&self) -> bool {
         self.files.iter().all(|file| !file.uncertain)
     }
 
-    /// Stops keeping the lines of a partition: it is open, or gone.
+    /// Stops preserving a partition's entries, because it is now open or deleted.
     pub(super) fn release(&mut self, partition: &TopicPartition) {
         self.held.remove(partition);
     }
 
-    /// Stops keeping the lines of all partitions but these.
+    /// Stops preserving the entries of all partitions except `retained`.
     pub(super) fn release_except(&mut self, kept: &BTreeSet<TopicPartition>) {
         self.held.retain(|partition| kept.contains(partition));
     }
 
-    /// Whether a file may have a line for a partition that is above `limit`; with `None`, any line.
+    /// Whether a file may have an entry for the partition above `limit`, or any entry if `limit` is `None`.
     fn exceeds(
         &self,
         which: Checkpoint,
@@ -112,7 +112,7 @@ impl<S: Storage> LogDirectories<S> {
         ALL.into_iter().for_each(|which| self.write_checkpoint(which));
     }
 
-    /// Has housekeeping write all checkpoints within a second.
+    /// Schedules all checkpoints to be written by housekeeping within a second.
     pub fn write_checkpoints_soon(&self) {
         self.checkpoints_due.store(true, Ordering::Release);
     }
@@ -125,7 +125,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Whether a checkpoint of a partition's directory certainly has at least this offset for it.
+    /// Whether the partition's entry in a checkpoint is known to be at least `offset`.
     pub(super) fn has_checkpoint(
         &self,
         which: Checkpoint,
@@ -139,8 +139,8 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Stores a recovery point of at least `until` for a log that is to be compacted up to there; returns whether it is
-    /// stored. Recovery takes gaps between segments for the result of compaction only before the recovery point.
+    /// Checkpoints a recovery point of at least `until` before the log is compacted up to that offset, and returns
+    /// whether that succeeded. Recovery attributes gaps between segments to compaction only below the recovery point.
     pub(crate) fn cover_with_recovery_point(
         &self,
         partition: &Partition<S>,
@@ -153,8 +153,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Stores a partition's log start offset in the directory that it is about to move to, so that a crash after the move
-    /// does not bring deleted records back. Returns whether it is stored.
+    /// Checkpoints a partition's log start offset in the directory that it is about to move to, so that a crash after
+    /// the move does not resurrect deleted records. Returns whether that succeeded.
     pub(super) fn store_log_start(&self, partition: &Partition<S>, target: usize) -> bool {
         let (which, name) = (Checkpoint::LogStarts, partition.topic_partition());
         let start = partition.checkpoint(which);
@@ -170,11 +170,12 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Rewrites those checkpoints of a directory that have a line for a partition above its `limit`, or with `None` any
-    /// line. The partition must have lowered its own offsets, or not be in the directory.
+    /// Rewrites each checkpoint of a directory whose entry for `partition` is above `limit`, or that has any entry for
+    /// it if `limit` returns `None`. The partition must already have lowered its own offsets, or not be in the
+    /// directory.
     ///
     /// # Errors
-    /// A line may still be there.
+    /// Fails if a write fails, in which case a stale entry may remain.
     pub(super) fn lower_checkpoints(
         &self,
         place: usize,
@@ -182,7 +183,7 @@ impl<S: Storage> LogDirectories<S> {
         limit: impl Fn(Checkpoint) -> Option<Offset>,
     ) -> Result<(), DirectoryError> {
         let Some(dir) = self.dirs.get(place) else { return Ok(()) };
-        // A write in progress may have collected the line before it became stale.
+        // A write in progress may have collected the entry before it became stale.
         let _writing = self.checkpointing.lock();
         dir.checkpoints.lock().release(partition);
         for which in ALL {
@@ -194,7 +195,7 @@ impl<S: Storage> LogDirectories<S> {
         Ok(())
     }
 
-    /// The lines of the open logs, by directory.
+    /// The entries for the open logs, by directory.
     fn live_offsets(&self, which: Checkpoint) -> Vec<Offsets> {
         let mut all: Vec<Offsets> = self.dirs.iter().map(|_| Offsets::new()).collect();
         let mut add = |place: usize, name: &TopicPartition, offset: Option<Offset>| {
@@ -214,7 +215,7 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 impl<S: Storage> DataDir<S> {
-    /// Writes a checkpoint with these lines and the held ones, unless it has not changed.
+    /// Writes a checkpoint with `offsets` and the preserved entries, unless nothing has changed.
     fn write_checkpoint(
         &self,
         which: Checkpoint,
@@ -241,7 +242,7 @@ impl<S: Storage> DataDir<S> {
             Err(error) => {
                 drop(checkpoints);
                 if let Some(shortage) = Shortage::of(error).filter(|_| !had_failed) {
-                    tracing::warn!(%error, "out of {shortage} for a checkpoint; it is written later");
+                    tracing::warn!(%error, "out of {shortage} while writing a checkpoint; will retry later");
                 }
                 self.report(error);
             }

@@ -1,8 +1,8 @@
-//! Damaged records in partitions that are served: if another replica is in sync, the damaged part is fetched from it.
+//! Repairs corruption in served partitions: if another replica is in sync, the corrupt part is re-replicated from it.
 //!
-//! First the controller is told that this replica is lost (KIP-858), so that it neither leads nor counts as in sync.
-//! Once another broker leads, this one truncates its log before the damage and fetches the rest again. If no other
-//! replica is in sync, the partition is served as it is, because its undamaged records can still be read.
+//! First this replica is reported to the controller as lost (KIP-858), which removes it from leadership and from the
+//! ISR. Once another broker is leader, this one truncates its log to just before the corruption and fetches the rest
+//! again. If no other replica is in sync, the partition is served as is, because its intact records can still be read.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::{Assignment, LogDirectories};
 use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Starts the repair of a partition whose records are damaged from an offset on, if another replica is in sync.
+    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
     pub(crate) fn mend(&self, partition: &Partition<S>, from: Offset) {
         let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
         let image = self.node.image.load();
@@ -29,7 +29,7 @@ impl<S: Storage> LogDirectories<S> {
         self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
     }
 
-    /// Continues the repair when the controller has changed the partition.
+    /// Continues the repair after the controller has changed the partition's state.
     pub(crate) fn go_on_mending(&self, partition: &Arc<Partition<S>>, state: &PartitionState) {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let node = self.node.id();
@@ -40,7 +40,7 @@ impl<S: Storage> LogDirectories<S> {
         match state.leader {
             Some(_) if !is_replaceable(state, node) => return,
             Some(_) => {
-                // The last batch before the corrupt segment goes too.
+                // The last batch before the corrupt segment is removed too.
                 let to = Offset(from.0.saturating_sub(1));
                 let limits =
                     partition.announce_truncation(to, Some(to) <= partition.log_start_offset());
@@ -51,7 +51,7 @@ impl<S: Storage> LogDirectories<S> {
                     return;
                 }
             }
-            // There is no new leader, so the damaged replica goes on serving.
+            // There is no new leader, so the corrupt replica keeps serving.
             None => {}
         }
         self.damaged.lock().remove(&key);

@@ -1,6 +1,6 @@
-//! One log directory: what the last run left in it, and the recovery of its logs.
+//! A single log directory: what the previous run left in it, and the recovery of its logs.
 //!
-//! It knows nothing of the partitions that are served.
+//! This module is independent of the partitions being served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,93 +23,94 @@ use super::checkpoints::Checkpoints;
 use crate::directory::Directory;
 use crate::partition::PartitionConfig;
 
-/// Directory name of the metadata log, which the quorum's driver manages.
+/// Directory name of the metadata log, which is managed by the quorum driver.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// File with the boot id of the operating system at the time when a broker last used the directory.
+/// File that stores the operating system's boot id from when a broker last used the directory.
 const BOOT_FILE: &str = "ottla-boot-id";
 
-/// A locked log directory, and the content of its clean shutdown mark, which is removed.
+/// A locked log directory, and the contents of its clean-shutdown marker, which has been removed.
 #[derive(Debug)]
 pub struct OpenedDirectory<S: Storage = FsStorage> {
     /// The directory.
     pub log: LogDirectory<S>,
-    /// Content of its clean shutdown mark, if there was one.
+    /// Contents of the clean-shutdown marker, if there was one.
     pub mark: Option<CleanShutdown>,
 }
 
-/// A configured log directory: opened, or the reason why that failed.
+/// A configured log directory's path, and the result of opening it.
 pub type Found<S = FsStorage> = (String, Result<OpenedDirectory<S>, io::Error>);
 
-/// What all log directories of a broker are set up with.
+/// Settings shared by all log directories of a broker.
 pub(super) struct Setup<'a> {
     pub(super) alarm: &'a Arc<Notify>,
-    /// How many partitions of each may keep files open.
+    /// Maximum number of partitions per directory that may keep files open.
     pub(super) most_open: usize,
     pub(super) cordoned: &'a [String],
-    /// Names the current run of the operating system.
+    /// The operating system's current boot id.
     pub(super) boot_id: Option<&'a [u8]>,
 }
 
 /// One log directory.
 pub(super) struct DataDir<S: Storage> {
     pub(super) path: String,
-    /// None if the directory could not be opened at the start.
+    /// `None` if the directory failed to open at startup.
     pub(super) log: Option<LogDirectory<S>>,
     pub(super) id: Option<DirectoryId>,
     pub(super) handle: Arc<Directory<S>>,
     pub(super) cordoned: AtomicBool,
-    /// The operating system crashed or lost power while a broker used the directory.
+    /// Whether the operating system crashed or lost power while a broker was using the directory.
     pub(super) lost_power: bool,
     /// The current boot id, until it is stored.
     boot_id: Mutex<Option<Vec<u8>>>,
-    /// Logs that were cut at a gap which that power loss may have left.
+    /// Logs that were truncated at a gap that the power loss may have caused.
     pub(super) cut_at_gap: Mutex<BTreeSet<TopicPartition>>,
-    /// Whether the last run closed all logs.
+    /// Whether the previous run closed all logs.
     clean: bool,
-    /// A future log was left with unsynced records, so no clean shutdown mark may be written.
+    /// A future log was left with unsynced records, so the clean-shutdown marker must not be written.
     pub(super) has_unclosed_log: AtomicBool,
-    /// Broker epoch in the clean shutdown mark, if there was one.
+    /// Broker epoch in the clean-shutdown marker, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
     pub(super) left: Mutex<Left>,
     pub(super) checkpoints: Mutex<Checkpoints>,
 }
 
-/// The logs of the last run that no partition has claimed yet.
+/// Logs from the previous run that no partition has claimed yet.
 #[derive(Default)]
 pub(super) struct Left {
     pub(super) partitions: BTreeMap<TopicPartition, PathBuf>,
-    /// Logs of unfinished moves from another directory.
+    /// Future logs of unfinished moves from another directory.
     pub(super) futures: BTreeMap<TopicPartition, PathBuf>,
-    /// Further future logs of partitions that have one already.
+    /// Extra future logs of partitions that already have one.
     pub(super) surplus: Vec<(TopicPartition, PathBuf)>,
-    /// Partitions whose name is taken by something that is no directory.
+    /// Partitions whose path exists but is not a directory.
     pub(super) unreachable: Vec<TopicPartition>,
-    /// The sizes at a clean shutdown, until the logs are opened.
+    /// Log sizes recorded at the clean shutdown, kept until the logs are opened.
     pub(super) sizes: LogSizes,
 }
 
 impl Left {
-    /// The future logs, or the others.
+    /// Returns the future logs if `future` is set, otherwise the current logs.
     pub(super) fn logs(&mut self, future: bool) -> &mut BTreeMap<TopicPartition, PathBuf> {
         if future { &mut self.futures } else { &mut self.partitions }
     }
 }
 
-/// The directory of a partition, with what the checkpoints say of it.
+/// A partition directory found on disk, with its checkpointed state.
 #[derive(Clone)]
 pub(super) struct FoundLog {
-    /// Position of its log directory.
+    /// Index of its log directory.
     pub(super) place: usize,
     pub(super) path: PathBuf,
     pub(super) info: OpenInfo,
-    /// It is the copy of a move that a crash has interrupted between its two renames, and the only log that is left.
+    /// Whether this is the future log of a move that crashed between its two renames, and is the only log left.
     pub(super) future: bool,
-    /// Whether other brokers have replicas of it.
+    /// Whether the partition has replicas on other brokers.
     pub(super) is_replicated: bool,
-    /// Whether it is known to have lost bytes, so that no gap between its segments is taken for compaction's.
+    /// Whether the log is known to have lost bytes, in which case gaps between its segments are not attributed to
+    /// compaction.
     pub(super) has_shrunk: bool,
-    /// Whether its size was found to differ from that at the clean shutdown.
+    /// Whether the log's size differs from its size at the clean shutdown.
     pub(super) has_changed: bool,
 }
 
@@ -125,7 +126,7 @@ impl<S: Storage> DataDir<S> {
         let read = found.map_err(disk).and_then(|opened| {
             let mut read = (read_left(&opened.log)?, Checkpoints::read(&opened.log)?);
             read.0.sizes = opened.log.read_sizes()?;
-            // Only now, because deleted partitions have just freed space.
+            // Done last, because removing deleted partitions has just freed space.
             opened.log.reserve().establish().map_err(disk)?;
             Ok((opened, read))
         });
@@ -167,8 +168,8 @@ impl<S: Storage> DataDir<S> {
         Ok(dir)
     }
 
-    /// Records that this run of the operating system uses the directory. After a power loss this waits until all its
-    /// consequences are dealt with, so that a crash before that does not hide it from the next start.
+    /// Stores the current boot id in the directory. After a power loss this is deferred until the loss has been fully
+    /// handled, so that another crash in between does not hide it from the next startup.
     pub(super) fn store_boot_id(&self) {
         let mut due = self.boot_id.lock();
         let Some((log, id)) = self.online().zip(due.as_ref()) else { return };
@@ -183,8 +184,8 @@ impl<S: Storage> DataDir<S> {
         self.boot_id.lock().is_some()
     }
 
-    /// Whether every log that was found has been checked or set aside. One behind a dangling link was not, which matters
-    /// only after a crash.
+    /// Whether every log found has been checked or renamed to `-stray`. A log behind a dangling symlink is unchecked,
+    /// which matters only after a crash.
     pub(super) fn is_checked(&self) -> bool {
         let left = self.left.lock();
         left.partitions.is_empty()
@@ -201,7 +202,7 @@ impl<S: Storage> DataDir<S> {
         self.log.as_ref().filter(|_| !self.handle.is_failed())
     }
 
-    /// The error for whatever needs this directory while it is offline.
+    /// The error for operations that need this directory while it is offline.
     pub(super) fn offline_error(&self) -> DirectoryError {
         let source = io::Error::other("the log directory is offline");
         DirectoryError::Disk { path: PathBuf::from(&self.path), source }
@@ -211,14 +212,14 @@ impl<S: Storage> DataDir<S> {
         self.cordoned.load(Ordering::Acquire)
     }
 
-    /// Passes on the system's error that is the cause of another one, if there is one.
+    /// Reports the underlying I/O error of `error`, if any, to the directory's handle.
     pub(super) fn report(&self, error: &(dyn std::error::Error + 'static)) {
         if let Some(source) = error.source().and_then(|source| source.downcast_ref()) {
             self.handle.report(source);
         }
     }
 
-    /// What the checkpoints say of a partition of the last run.
+    /// Builds the [`OpenInfo`] for a partition of the previous run from the checkpoints.
     pub(super) fn info(
         &self,
         partition: TopicPartition,
@@ -240,24 +241,24 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
-    /// Whether the segments were removed from a partition's directory, so that it counts as missing. The checkpoints
-    /// cannot show that if they are older than the first record, or belong to a deleted topic.
+    /// Whether a partition directory's segments were removed, in which case the log is treated as missing. The
+    /// checkpoints cannot reveal this if they predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
         let has_start = Offset::ZERO < found.info.log_start;
         let log = self.online().filter(|_| !self.clean || has_start);
-        // Recovery meets an error again, and reports it.
+        // On an error, recovery will hit the same error and report it.
         let Some(Ok(entries)) = log.map(|log| log.storage().list(&found.path)) else {
             return false;
         };
         let has = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
-        // A crash may leave no segment after retention, which checkpoints the log start offset first, and while a follower
-        // starts over, which removes the leader epochs first.
+        // A crash may leave no segment during retention, which checkpoints the log start offset first, or during a
+        // follower's full truncation, which removes the leader epochs first.
         let had_records = has(EPOCHS_FILE) && !has_start;
         !has(LOG_SUFFIX) && !has(SWAP_SUFFIX) && (had_records || !has(PARTITION_METADATA_FILE))
     }
 
-    /// Opens a partition, and checks its segments with so many threads. Returns none if the directory has records
-    /// without a topic id: as in Kafka they are not served, because they may be those of a deleted topic.
+    /// Opens a partition's log, checking its segments on up to `threads` threads. Returns `None` if the directory has
+    /// records but no topic id: as in Kafka, they are not served, because they may belong to a deleted topic.
     pub(super) fn recover(
         &self,
         found: &FoundLog,
@@ -279,7 +280,8 @@ impl<S: Storage> DataDir<S> {
             // Retention cannot free the space of a partition that is not open.
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
                 recover(false).inspect(|_| {
-                    tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if there was one, is not quarantined");
+                    tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \
+                         quarantined");
                 })
             }
             recovered => recovered,
@@ -289,8 +291,9 @@ impl<S: Storage> DataDir<S> {
                 log_recovery(&log, &report, &found.info);
                 log
             })),
-            // Unsynced pages reach the disk in any order. The batches after the gap are quarantined. A log that has shrunk
-            // was synced, and its gap may be compaction's: it is cut only once another replica leads.
+            // Unsynced pages reach the disk in any order, so the batches after the gap are quarantined. A log that has
+            // shrunk was synced, and its gap may be due to compaction: it is truncated only once another replica is
+            // leader.
             Err(error)
                 if self.lost_power
                     && !found.has_shrunk
@@ -299,7 +302,7 @@ impl<S: Storage> DataDir<S> {
             {
                 let mut found = found.clone();
                 found.info.accept_damage = true;
-                tracing::warn!(partition = %found.info.partition, %error, "the power failed, and the log has a gap after its recovery point; it is cut there");
+                tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss; truncating at the gap");
                 self.cut_at_gap.lock().insert(found.info.partition.clone());
                 self.recover(&found, threads)
             }
@@ -310,7 +313,8 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
-    /// Opens a log without its corrupt part, whose bytes are kept in another file. If that fails too, there is none.
+    /// Opens a log without its corrupt part, which is moved to a quarantine file. Returns `None` if the log is still
+    /// unusable.
     pub(super) fn recover_without_corruption(
         &self,
         found: &FoundLog,
@@ -320,7 +324,7 @@ impl<S: Storage> DataDir<S> {
         found.info.accept_damage = true;
         let mut opened = self.recover(&found, threads);
         if matches!(opened, Err(OpenError::Corrupt { .. })) {
-            // After a clean shutdown the corrupt part would not be checked, so everything is read.
+            // After a clean shutdown the corrupt part would not be checked, so force a full recovery.
             (found.info.clean, found.info.recovery_point) = (false, Offset::ZERO);
             opened = self.recover(&found, threads);
         }
@@ -328,20 +332,20 @@ impl<S: Storage> DataDir<S> {
         match opened {
             Ok(log) => {
                 if let Some(end) = log.as_ref().map(PartitionLog::end_offset) {
-                    tracing::warn!(%partition, %end, "the damaged part of a log is given up and fetched again");
+                    tracing::warn!(%partition, %end, "truncated the corrupt part of the log; re-replicating from the leader");
                 }
                 Ok(log)
             }
             Err(error @ OpenError::Disk { .. }) => Err(error),
             Err(error) => {
-                tracing::warn!(%partition, %error, "a damaged log is given up and fetched anew");
+                tracing::warn!(%partition, %error, "abandoning the corrupt log; re-replicating from the leader");
                 Ok(None)
             }
         }
     }
 
-    /// Where a directory is now, after an attempt to open it has failed that may have renamed it. None if that was to
-    /// `-stray`.
+    /// Locates a partition directory after a failed attempt to open it, which may have renamed it. Returns `None` if it
+    /// was renamed to `-stray`.
     pub(super) fn locate(&self, mut found: Box<FoundLog>) -> Option<Box<FoundLog>> {
         let Some(log) = self.online() else { return Some(found) };
         let is_gone = |path: &Path| matches!(if_exists(log.storage().list(path)), Ok(None));
@@ -360,17 +364,18 @@ impl<S: Storage> DataDir<S> {
         let log = self.online().ok_or_else(|| open_error(self.offline_error()))?;
         match log.set_stray(partition, path, Uuid(ottla_sys::random_bytes())) {
             Ok(path) => {
-                tracing::warn!(%partition, path = %path.display(), "a directory is kept as -stray: it is not the log of a current replica (another topic id, none, or an incomplete copy)");
+                tracing::warn!(%partition, path = %path.display(), "renamed a directory to -stray: it is not the log of a current replica (different or \
+                     missing topic id, or an incomplete copy)");
                 Ok(())
             }
-            // The operator has removed it since the start.
+            // The operator has removed it since startup.
             Err(DirectoryError::Disk { source, .. })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
                 Ok(())
             }
             Err(error) => {
-                tracing::error!(%partition, %error, "a directory cannot be renamed");
+                tracing::error!(%partition, %error, "failed to rename a directory to -stray");
                 self.report(&error);
                 Err(open_error(error))
             }
@@ -378,7 +383,7 @@ impl<S: Storage> DataDir<S> {
     }
 }
 
-/// The same error, as that of a partition which cannot be opened.
+/// Converts a directory error into an error for opening a partition.
 pub(super) fn open_error(error: DirectoryError) -> OpenError {
     match error {
         DirectoryError::Disk { path, source } => OpenError::Disk { path, source },
@@ -404,7 +409,7 @@ fn read_left<S: Storage>(log: &LogDirectory<S>) -> Result<Left, DirectoryError> 
             }
             PartitionDirKind::Deleted => {
                 if let Err(error) = log.storage().remove_dir_all(&dir.path) {
-                    tracing::warn!(path = %dir.path.display(), %error, "cannot be removed");
+                    tracing::warn!(path = %dir.path.display(), %error, "failed to remove the directory of a deleted partition");
                 }
             }
             PartitionDirKind::Live(_) | PartitionDirKind::Stray => {}
@@ -431,14 +436,14 @@ fn log_recovery<S: Storage>(log: &PartitionLog<S>, report: &RecoveryReport, info
     let (partition, end) = (log.topic_partition(), log.end_offset());
     let (bytes, kept) = (report.truncated_bytes, &report.quarantined);
     if 0 < bytes && end == info.log_start && Offset::ZERO < end {
-        tracing::warn!(%partition, %end, bytes, ?kept, "all records are before the checkpointed log start offset; they are quarantined");
+        tracing::warn!(%partition, %end, bytes, ?kept, "quarantined all records, because they are below the checkpointed log start offset");
     } else if 0 < bytes && info.accept_damage {
-        tracing::warn!(%partition, %end, bytes, ?kept, "the log was cut at a gap or a corrupt batch; the rest is quarantined");
+        tracing::warn!(%partition, %end, bytes, ?kept, "truncated the log at a gap or corrupt batch, and quarantined the rest");
     } else if 0 < bytes {
         // These records were never acknowledged.
-        tracing::info!(%partition, bytes, ?kept, "the beginning of a write that the last run did not complete was cut off");
+        tracing::info!(%partition, bytes, ?kept, "truncated an incomplete write from the previous run");
     }
     if let Some(expected) = report.ends_before {
-        tracing::error!(%partition, %end, %expected, "the log has lost records that were synced");
+        tracing::error!(%partition, %end, %expected, "the log has lost synced records");
     }
 }

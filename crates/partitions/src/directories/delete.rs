@@ -1,4 +1,4 @@
-//! Deletes partitions and removes deleted files. Neither needs free space.
+//! Deletes partitions and removes deleted files. Neither operation needs free disk space.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use ottla_types::{MonoTime, PartitionIndex, TopicPartition, Uuid};
 use super::LogDirectories;
 use super::offline::Obstacle;
 
-/// Renamed files that will be removed.
+/// Renamed files that are scheduled for removal.
 pub(super) enum Trash<S: Storage> {
     Segments(DeletedFiles<S>),
-    /// With the position of its log directory.
+    /// A partition directory, with the index of its log directory.
     Directory(usize, PathBuf),
 }
 
-/// The directory of a deleted log that a shortage has kept from being renamed.
+/// A deleted log whose directory could not be renamed yet because of a resource shortage.
 pub(super) struct Deletion {
     place: usize,
     name: TopicPartition,
@@ -28,7 +28,7 @@ pub(super) struct Deletion {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Deletes a partition, if it is here.
+    /// Deletes a partition, if this broker hosts it.
     pub(crate) fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
         let id = (topic.id, index);
         self.note_leader(id, None);
@@ -56,7 +56,7 @@ impl<S: Storage> LogDirectories<S> {
         self.write_checkpoints_soon();
     }
 
-    /// Deletes the directory of a log that nothing uses any more.
+    /// Deletes the directory of a log that is no longer in use.
     pub(super) fn delete_log(&self, place: usize, name: &TopicPartition, path: PathBuf) {
         let unique = Uuid(ottla_sys::random_bytes());
         let deletion = Deletion { place, name: name.clone(), path, unique };
@@ -66,17 +66,18 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Repeats the deletions that a shortage has interrupted; returns the log directories of those that failed again.
+    /// Retries the deletions that failed because of a resource shortage. Returns the log directory indexes of those
+    /// that failed again.
     pub(super) fn finish_deletions(&self) -> Vec<usize> {
         let mut pending = self.deletions.lock();
         pending.retain(|deletion| self.attempt(deletion).is_err());
         pending.iter().map(|deletion| deletion.place).collect()
     }
 
-    /// Makes sure that no deleted log has a partition's name any more.
+    /// Ensures that no deleted log still occupies the partition's directory name.
     ///
     /// # Errors
-    /// The shortage that prevents this.
+    /// Fails if a resource shortage prevents the deletion.
     pub(super) fn finish_deletions_of(&self, name: &TopicPartition) -> Result<(), DirectoryError> {
         let mut pending = self.deletions.lock();
         while let Some((at, deletion)) = pending.iter().enumerate().find(|(_, it)| it.name == *name)
@@ -87,14 +88,15 @@ impl<S: Storage> LogDirectories<S> {
         Ok(())
     }
 
-    /// Renames the directory, or removes it at once if there is no space for the new name. Fails only for a shortage:
-    /// after other errors the next start finds the directory, and keeps it as `-stray`.
+    /// Renames the directory, or removes it immediately if there is no space for the new name. Fails only on a resource
+    /// shortage: after other errors, the next startup finds the directory and renames it to `-stray`.
     fn attempt(&self, deletion: &Deletion) -> Result<(), DirectoryError> {
         let Deletion { place, name, path, unique } = deletion;
         let Some(dir) = self.dirs.get(*place) else { return Ok(()) };
         let Some(log) = dir.online() else { return Ok(()) };
         if let Ok(Some(target)) = log.storage().link_target(path) {
-            tracing::warn!(partition = %name, target = %target.display(), "only the symbolic link of a deleted replica is removed, as in Kafka; remove its target to free the space");
+            tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
+                 the space");
         }
         let deleted = match log.set_deleted(name, path, *unique) {
             Ok(renamed) => {
@@ -116,7 +118,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             Err(error) => {
                 let source = std::error::Error::source(&error);
-                tracing::error!(partition = %name, %error, source, "cannot delete");
+                tracing::error!(partition = %name, %error, source, "failed to delete a partition directory");
                 dir.report(&error);
                 Ok(())
             }
@@ -124,19 +126,20 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Removes a renamed directory after `file.delete.delay.ms`.
+    /// Schedules a renamed directory for removal after `file.delete.delay.ms`.
     pub(super) fn discard(&self, place: usize, path: PathBuf) {
         let delay = self.node.config.load().topic_defaults.file_delete_delay;
         let due = self.node.clock.now().after(delay);
         self.trash.lock().push((due, Trash::Directory(place, path)));
     }
 
-    /// Removes the renamed files of segments when they are due.
+    /// Schedules renamed segment files for removal at `due`.
     pub(crate) fn discard_files(&self, due: MonoTime, files: DeletedFiles<S>) {
         self.trash.lock().push((due, Trash::Segments(files)));
     }
 
-    /// Removes the deleted files that are due at `now`; with none, all of them. Reads in progress have theirs open.
+    /// Removes the deleted files that are due at `now`, or all of them if `now` is `None`. Reads in progress already
+    /// have their files open.
     pub(super) fn empty_trash(&self, now: Option<MonoTime>) {
         let is_due = |(due, _): &mut (MonoTime, _)| now.is_none_or(|now| *due <= now);
         let due: Vec<_> = self.trash.lock().extract_if(.., is_due).collect();
@@ -157,13 +160,14 @@ impl<S: Storage> LogDirectories<S> {
                 }
             };
             if let Err(error) = removed {
-                tracing::warn!(%error, "deleted files cannot be removed");
+                tracing::warn!(%error, "failed to remove deleted files");
             }
         }
     }
 }
 
-/// Removes a partition's directory under its own name. Without its topic id, what a crash leaves of it is never served.
+/// Removes a partition's directory without renaming it. The topic id is removed first, so anything that a crash leaves
+/// behind is never served.
 fn remove_in_place<S: Storage>(storage: &S, path: &std::path::Path) -> io::Result<()> {
     if_exists(storage.remove_file(&path.join(PARTITION_METADATA_FILE)))?;
     storage.sync_dir(path)?;

@@ -1,4 +1,5 @@
-//! Handles failed log directories: their partitions, their moves, and whether the process can go on.
+//! Handles failed log directories: takes their partitions offline, abandons their moves, and decides whether the broker
+//! can keep running.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,12 +11,12 @@ use super::data_dir::DataDir;
 use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Completes when a directory has failed, or a partition has met a shortage.
+    /// Completes when a directory fails or a partition hits a resource shortage.
     pub async fn alarmed(&self) {
         self.alarm.notified().await;
     }
 
-    /// Takes the partitions of newly failed directories out of service, and returns them; none if no directory has
+    /// Takes the partitions of newly failed directories offline and returns them. Returns `None` if no directory has
     /// failed since the last call.
     pub(crate) fn fail_partitions(&self) -> Option<Vec<Arc<Partition<S>>>> {
         let mut fresh = Vec::new();
@@ -35,12 +36,16 @@ impl<S: Storage> LogDirectories<S> {
             let partitions = failed.iter().filter(|one| one.directory() == place).count();
             self.abandon_moves(place);
             let dir = self.dirs.get(place).map(|dir| dir.path.as_str());
-            tracing::error!(dir, partitions, "partitions of a failed log directory are offline");
+            tracing::error!(
+                dir,
+                partitions,
+                "stopped serving the partitions in a failed log directory"
+            );
         }
         Some(failed)
     }
 
-    /// The reason why the process cannot go on after the failure of its directories, if there is one.
+    /// Returns the reason why the broker must exit because of failed directories, if any.
     pub(crate) fn fatal(&self) -> Option<String> {
         let config = self.node.config.load();
         let metadata = &config.dirs.metadata_log_dir;

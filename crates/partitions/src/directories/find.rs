@@ -1,5 +1,5 @@
-//! Finds and recovers the logs of earlier runs: several partitions of a directory in parallel, and several segments of a
-//! partition.
+//! Finds and recovers the logs of earlier runs. Partitions of a directory, and segments of a partition, are recovered
+//! in parallel.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -14,22 +14,23 @@ use super::data_dir::{DataDir, FoundLog, open_error};
 use super::open::Wanted;
 use crate::partition::{Partition, PartitionConfig};
 
-/// What the disks have of a partition.
+/// A partition's state on disk.
 pub(super) enum OnDisk<S: Storage> {
-    /// No directory.
+    /// No partition directory exists.
     Nothing,
-    /// A directory that is not recovered yet.
+    /// A directory that has not been recovered yet.
     Unrecovered(Box<FoundLog>),
-    /// A recovered log, and the position of its log directory.
+    /// A recovered log, and the index of its log directory.
     Log(usize, Box<PartitionLog<S>>),
-    /// Why it cannot be opened, and its directory if that is known.
+    /// The error that prevents opening the log, and its directory if known.
     Failed(OpenError, Option<Box<FoundLog>>),
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Claims the directory that the last run has left of a partition.
+    /// Finds and claims the directory that the previous run left for a partition.
     pub(super) fn find(&self, wanted: &Wanted<'_>) -> OnDisk<S> {
-        // A disk failure during a move may leave two logs; the one that the controller knows has all records.
+        // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
+        // records.
         let assigned = wanted.state.directory(self.node.id());
         let known =
             assigned.and_then(|id| self.place_of(id).or_else(|| self.place_of(unstarved(id))));
@@ -59,14 +60,14 @@ impl<S: Storage> LogDirectories<S> {
         let all =
             [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
         let mut all: Vec<_> = all.filter_map(|(future, dir)| candidate(future, dir)).collect();
-        // Others may be left of a deleted topic, or of a creation that failed. They are renamed to `-stray` later.
+        // The others may be leftovers of a deleted topic or a failed creation. They are renamed to `-stray` later.
         if 1 < all.len()
             && let Some(best) = all.iter().position(|it| self.may_have_records(it))
         {
             all.swap(0, best);
         }
         let Some(found) = all.into_iter().next() else { return OnDisk::Nothing };
-        // An offline directory may have the real log, if this is the copy of a move or the remains of a failed creation.
+        // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
         let is_misplaced = wanted.expected && known != Some(found.place);
         if let Err(error) = self.check_complete()
             && (found.future || is_misplaced && !self.may_have_records(&found))
@@ -81,7 +82,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_named = assigned
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
         if found.future && is_named && known != Some(found.place) {
-            tracing::error!(partition = %wanted.name, path = %found.path.display(), "the log is missing, and only the incomplete copy of a move is left");
+            tracing::error!(partition = %wanted.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
             if is_replicated {
                 if let Err(error) = dir.set_stray(&wanted.name, &found.path) {
                     return OnDisk::Failed(error, None);
@@ -94,7 +95,7 @@ impl<S: Storage> LogDirectories<S> {
         OnDisk::Unrecovered(Box::new(found))
     }
 
-    /// Opens the future log of an open partition, so that its move can go on.
+    /// Opens the future log of an open partition, so that its move can resume.
     pub(super) fn recover_future(
         &self,
         partition: &Partition<S>,
@@ -102,23 +103,23 @@ impl<S: Storage> LogDirectories<S> {
         place: usize,
         path: &Path,
     ) -> Result<PartitionLog<S>, String> {
-        // Compaction pauses for a move, but not while the future log waits in an offline directory.
+        // Compaction is paused during a move, but not while the future log sits in an offline directory.
         if config.log.compact || partition.cleaned_to().is_some() {
             return Err(
-                "the topic is compacted, and it may have keys that were deleted since".into()
+                "the topic is compacted, so the future log may contain keys that have since been deleted".into()
             );
         }
         let dir = self.dirs.get(place).and_then(|dir| Some((dir, dir.online()?.storage().clone())));
         let (dir, storage) = dir.ok_or("its log directory is offline")?;
         let name = partition.topic_partition();
         let info = dir.info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
-        // The copy may be truncated from now on.
+        // The future log may be truncated from now on.
         let limit = |which| {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(place, name, limit).map_err(|error| error.to_string())?;
-        // Only its own recovery point is trusted: the power may have failed several starts ago, while the partition was
-        // offline.
+        // Trust only its own recovery point: a power loss may have occurred several restarts ago, while the partition
+        // was offline.
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {
@@ -128,7 +129,7 @@ impl<S: Storage> LogDirectories<S> {
         Ok(recovered.map_err(|error| error.to_string())?.ok_or("it has no topic id")?.0)
     }
 
-    /// False if a directory is certainly of another topic, or has never held a record.
+    /// Returns false if the directory definitely belongs to another topic or has never held a record.
     fn may_have_records(&self, found: &FoundLog) -> bool {
         let Some(dir) = self.dirs.get(found.place).and_then(DataDir::online) else { return true };
         match UnrecoveredLog::open(dir.storage().clone(), found.path.clone(), found.info.clone()) {
@@ -137,13 +138,13 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Fails while a directory is offline that may have a partition.
+    /// Fails if any log directory is offline, since it might contain the partition.
     pub(super) fn check_complete(&self) -> Result<(), OpenError> {
         let offline = self.dirs.iter().find(|dir| dir.is_offline());
         offline.map_or(Ok(()), |dir| Err(open_error(dir.offline_error())))
     }
 
-    /// Recovers all logs that are not recovered yet.
+    /// Recovers all logs that have not been recovered yet.
     pub(super) fn recover_all(&self, all: &mut [OnDisk<S>]) {
         let mut queues: Vec<VecDeque<_>> = self.dirs.iter().map(|_| VecDeque::new()).collect();
         for slot in all {
@@ -187,8 +188,9 @@ impl<S: Storage> LogDirectories<S> {
             drop(recovered);
             tracing::error!(
                 partition = %found.info.partition, ?stored, ?size,
-                "the log has changed since the clean shutdown, and is checked as after a crash. If that was intended \
-                 and the partition stays offline, stop the broker and run `ottla log repair --accept-damage` on its directory"
+                "the log has changed since the clean shutdown; recovering it as after an unclean shutdown. If \
+                 the change was intended and the partition stays offline, stop the broker and run `ottla log \
+                 repair --accept-damage` on its directory"
             );
             (found.has_changed, found.info.clean) = (true, false);
             found.has_shrunk = found.is_replicated && size.lacks_bytes_of(stored);
@@ -202,7 +204,7 @@ impl<S: Storage> LogDirectories<S> {
         let recovered = match recovered {
             Ok(Some(mut log)) if found.future => match log.promote() {
                 Ok(()) => {
-                    tracing::info!(%partition, dir = dir.path, "an interrupted move was completed");
+                    tracing::info!(%partition, dir = dir.path, "completed an interrupted replica move");
                     Ok(OnDisk::Log(found.place, Box::new(log)))
                 }
                 Err(source) => {
@@ -212,7 +214,7 @@ impl<S: Storage> LogDirectories<S> {
             },
             Ok(Some(log)) => Ok(OnDisk::Log(found.place, Box::new(log))),
             Ok(None) => set_aside(),
-            // The topic was deleted while this broker was stopped, and another one was created with its name.
+            // The topic was deleted and recreated with the same name while this broker was down.
             Err(OpenError::WrongTopic { .. }) => {
                 set_aside().inspect(|_| dir.checkpoints.lock().release(partition))
             }

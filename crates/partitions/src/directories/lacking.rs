@@ -1,8 +1,8 @@
-//! Replicas that may lack committed records: keeps them from leading, reports their logs to the controller, and warns
-//! when one leads nevertheless.
+//! Handles replicas that may be missing committed records: keeps them from becoming leader, reports their logs to the
+//! controller, and warns if one is elected anyway.
 //!
-//! A killed process loses no records: they are on disk or, with `ottla.durability=os`, in the operating system's
-//! memory. So records can be missing only if the operating system went down too, or if files or a disk were removed.
+//! Killing the process loses no records: they are on disk or, with `ottla.durability=os`, in the page cache. So records
+//! can be missing only if the operating system went down too, or if files or a disk were removed.
 
 use ottla_log::{Checkpoint, PartitionLog, Storage};
 use ottla_metadata::controller::{LogCondition, ReplicaLog};
@@ -17,8 +17,8 @@ use crate::partition::{Durability, describe_log};
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Judges the log that was found of a partition, or its absence. Returns true if it has less than it had, while
-    /// another replica may have it all: as the leader it would make that one truncate.
+    /// Assesses a partition's log, or its absence. Returns true if the replica has lost records that another replica
+    /// may still have: as leader, it would make that replica truncate them.
     pub(super) fn must_wait_for_others(
         &self,
         wanted: &Wanted<'_>,
@@ -32,19 +32,20 @@ impl<S: Storage> LogDirectories<S> {
         let checkpointed = self.checkpointed_end(wanted, log.map(|(place, _)| place));
         let is_short = end < checkpointed;
         let was_trusted = state.counts_on(node) || state.last_known_elr.contains(&node);
-        // A log that is younger than the checkpoints can only be missed by the metadata.
+        // If a log was created after the last checkpoint, only the metadata can reveal that it is missing.
         let incomplete = match log {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
             None => was_trusted || is_short && state.leader.is_none(),
         };
-        // Kafka's controller leaves a lost replica in the ELR, and no further change of the metadata would end the wait.
+        // Kafka's controller leaves a lost replica in the ELR, and no further metadata change would end the wait.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_replaced = is_lost && is_replaceable(state, node);
         if incomplete && 1 < state.replicas.len() && !wanted.accepts_loss && !is_replaced {
             tracing::error!(
                 partition = %wanted.name, missing = log.is_none(), %end, %checkpointed,
-                "the replica has less than it had; it stays offline until another replica leads or, under Ottla's \
-                 controller, all have compared their logs. Otherwise see the runbook for OttlaPartitionsOffline"
+                "the replica has lost records; it stays offline until another replica becomes leader or, with \
+                 Ottla's controller, the logs of all replicas have been compared. Otherwise see the runbook for \
+                 OttlaPartitionsOffline"
             );
             return true;
         }
@@ -56,7 +57,7 @@ impl<S: Storage> LogDirectories<S> {
         let dir = log.and_then(|(place, _)| self.dirs.get(place)).filter(|dir| dir.lost_power);
         let has_gap = dir.is_some_and(|dir| dir.cut_at_gap.lock().remove(&wanted.name));
         if log.is_none() && Offset::ZERO < checkpointed && !wanted.accepts_loss {
-            tracing::error!(partition = %wanted.name, %checkpointed, "the replica's log is missing; an empty one is created");
+            tracing::error!(partition = %wanted.name, %checkpointed, "the replica's log is missing; creating an empty log");
         }
         if is_short || wanted.accepts_loss || log.is_none() && replaced {
             self.lacking.lock().insert(wanted.id, LogCondition::Incomplete);
@@ -66,9 +67,9 @@ impl<S: Storage> LogDirectories<S> {
         false
     }
 
-    /// The offset that a partition's log had reached, according to the checkpoints of the last run.
+    /// The offset that a partition's log had reached, according to the previous run's checkpoints.
     fn checkpointed_end(&self, wanted: &Wanted<'_>, found_in: Option<usize>) -> Offset {
-        // Another directory may have the lines of a deleted topic, or of a copy that was never completed.
+        // Another directory may have entries from a deleted topic or an unfinished move.
         let dirs = self
             .dirs
             .iter()
@@ -77,7 +78,8 @@ impl<S: Storage> LogDirectories<S> {
         let ends = dirs.flat_map(|(_, dir)| {
             let (checkpoints, name) = (dir.checkpoints.lock(), &wanted.name);
             let line = |which| checkpoints.get(which, name).filter(|_| checkpoints.holds(name));
-            // Without fsync the high watermark is ahead of the disk, so a power cut is expected to lose some of it.
+            // Without fsync the high watermark is ahead of the disk, so a power loss is expected to lose some records
+            // below it.
             let is_uncertain = dir.lost_power && wanted.config.durability == Durability::Os;
             [
                 line(Checkpoint::RecoveryPoints),
@@ -87,12 +89,12 @@ impl<S: Storage> LogDirectories<S> {
         ends.flatten().max().unwrap_or_default()
     }
 
-    /// Whether a replica that may lack committed records is still waiting for a leader.
+    /// Whether any replica that may be missing committed records is still waiting for a leader.
     pub fn has_lacking_replicas(&self) -> bool {
         !self.lacking.lock().is_empty()
     }
 
-    /// Keeps track of this broker's partitions that have no leader.
+    /// Updates the set of this broker's leaderless partitions.
     pub(crate) fn note_leader(&self, id: PartitionId, state: Option<&PartitionState>) {
         let mut leaderless = self.leaderless.lock();
         if state.is_some_and(|state| state.leader.is_none() && 1 < state.replicas.len()) {
@@ -110,7 +112,7 @@ impl<S: Storage> LogDirectories<S> {
             let mut report =
                 ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
             let place = match self.partitions.by_id(id) {
-                // Without its report the last leader would be elected as soon as no other replica is eligible.
+                // Without the last leader's report, it would be elected as soon as no other replica is eligible.
                 Some(_)
                     if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
                 {
@@ -129,7 +131,8 @@ impl<S: Storage> LogDirectories<S> {
         leaderless.into_iter().filter_map(report).collect()
     }
 
-    /// Describes a replica that is offline because it is incomplete; returns the position of its log directory.
+    /// Fills in the report for a replica that is offline because it is incomplete. Returns the index of its log
+    /// directory.
     fn describe_incomplete(&self, id: PartitionId, report: &mut ReplicaLog) -> Option<usize> {
         let offline = self.offline.lock();
         let Obstacle::Incomplete { log, confirmed: true } = &offline.get(&id)?.obstacle else {
@@ -143,7 +146,7 @@ impl<S: Storage> LogDirectories<S> {
         Some(*place)
     }
 
-    /// Logs and counts the partitions that this broker has just become the leader of although committed records may be
+    /// Logs and counts the partitions for which this broker has just become leader although committed records may be
     /// missing.
     pub(crate) fn tell_of_losses(&self, delta: &ImageDelta) {
         let node = self.node.id();
@@ -155,10 +158,11 @@ impl<S: Storage> LogDirectories<S> {
             if leader == Some(None) || self.is_offline(key) {
                 continue;
             }
-            // Under another leader this replica fetches what it lacks.
+            // If another broker is leader, this replica fetches the missing records.
             let lacked = self.lacking.lock().remove(&key).is_some();
             let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
-            // The controller has proof that a replica which it elects from an empty ISR without `Recovering` is complete.
+            // If the controller elects a replica from an empty ISR without setting `Recovering`, it has proof that the
+            // replica is complete.
             let proven = new.recovery == LeaderRecovery::Recovered
                 && old.is_some_and(|old| old.leader.is_none() && !old.has_eligible_replica());
             if proven || !lacked && !others_may_have_more(old, new, node) {
@@ -168,20 +172,21 @@ impl<S: Storage> LogDirectories<S> {
             let partition = TopicPartition::new(changed.topic.name.clone(), changed.partition);
             let found = self.partitions.get(&partition);
             let end = found.map(|found| found.figures().log_end).unwrap_or_default();
-            tracing::info!(%partition, epoch = %new.leader_epoch, %end, "elected uncleanly: committed records may be missing");
+            tracing::info!(%partition, epoch = %new.leader_epoch, %end, "unclean leader election: committed records may be missing");
         }
         if count > 0 {
             tracing::warn!(
                 partitions = count,
-                "this broker leads partitions of which committed records may be lost; the lines before name them"
+                "this broker became leader of partitions that may have lost committed records; see the \
+                 preceding log lines for their names"
             );
             self.stats.led_with_losses(count);
         }
     }
 }
 
-/// Whether this broker was elected although another replica may have more committed records. A replica that was the
-/// last leader has them all, however it stopped.
+/// Whether this broker was elected although another replica may have more committed records. The last leader has all of
+/// them, regardless of how it shut down.
 fn others_may_have_more(old: Option<&PartitionState>, new: &PartitionState, node: NodeId) -> bool {
     let elected = old.is_none_or(|old| old.leader_epoch != new.leader_epoch);
     let had_all = |old: &PartitionState| {

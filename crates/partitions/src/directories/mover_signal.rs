@@ -1,10 +1,10 @@
-//! Lets the mover's thread wait for work.
+//! The signal on which the replica mover thread waits for work.
 
 use std::time::Duration;
 
 use ottla_sys::threads::{Condvar, Mutex};
 
-/// Remembers one wake-up.
+/// A wake-up signal that stays set until the next wait.
 #[derive(Default)]
 pub(crate) struct MoverSignal {
     is_set: Mutex<bool>,
@@ -12,7 +12,7 @@ pub(crate) struct MoverSignal {
 }
 
 impl MoverSignal {
-    /// Waits until a move may be able to continue, for `timeout` at most if there is one.
+    /// Blocks until a move may be able to make progress, or until `timeout` elapses.
     pub(crate) fn wait(&self, timeout: Option<Duration>) {
         let mut is_set = self.is_set.lock();
         while !*is_set {
@@ -25,7 +25,7 @@ impl MoverSignal {
         *is_set = false;
     }
 
-    /// Wakes the thread.
+    /// Wakes the mover thread.
     pub(crate) fn wake(&self) {
         *self.is_set.lock() = true;
         self.changed.notify_one();

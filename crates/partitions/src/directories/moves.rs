@@ -1,8 +1,8 @@
-//! Moves of replicas between log directories (KIP-113, KIP-858).
+//! Moves replicas between log directories (KIP-113, KIP-858).
 //!
-//! The order is Kafka's. The replica is copied to a future log while producers go on. Once the copy has caught up, the
-//! controller is told of the new directory, and once the controller has agreed, the copy replaces the log.
-//! [`LogDirectories::step_move`] does one bounded step; the driver decides when.
+//! The sequence is Kafka's. The replica is copied to a future log while it keeps accepting writes. Once the future log
+//! has caught up, the new directory is reported to the controller, and once the controller accepts it, the future log
+//! replaces the current log. [`LogDirectories::step_move`] performs one bounded step; the driver schedules the steps.
 
 mod cancel;
 
@@ -27,7 +27,7 @@ use crate::partition::{Partition, PartitionConfig};
 pub enum MoveError {
     /// The path is not one of this broker's directories.
     NoSuchDirectory,
-    /// The directory is offline or full, or another one is offline that may hold a future log of the replica.
+    /// The directory is offline or full, or another directory that may hold a future log of the replica is offline.
     Offline,
     /// The directory is cordoned.
     Cordoned,
@@ -52,7 +52,7 @@ impl MoveError {
 enum Stage {
     /// Copying records.
     Copying,
-    /// The copy has caught up, and the controller has been told of the new directory.
+    /// The future log has caught up, and the new directory has been reported to the controller.
     Announced,
     /// The controller has accepted the new directory.
     Agreed,
@@ -66,24 +66,25 @@ pub(crate) struct Move<S: Storage> {
     /// Size and end offset of the future log, for tools.
     end: AtomicU64,
     bytes: AtomicU64,
-    /// Its recovery point, for the checkpoint. It is 0 until the log is closed, because the copy follows truncations.
+    /// The future log's recovery point, for the checkpoint. It stays 0 until the log is closed, because the future log
+    /// mirrors truncations.
     closed_at: AtomicU64,
-    /// Whether the controller was told of the new directory.
+    /// Whether the new directory has been reported to the controller.
     announced: AtomicBool,
 }
 
 struct State<S: Storage> {
-    /// None once the move has ended.
+    /// `None` once the move has ended.
     relocation: Option<Relocation<S>>,
     stage: Stage,
-    /// Whether it was logged that a shortage holds the move up.
+    /// Whether the stall due to a resource shortage has been logged.
     stalled: bool,
 }
 
 /// Result of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// So many bytes were copied.
+    /// This many bytes were copied.
     Copied(usize),
     /// There is nothing to do now.
     Waits,
@@ -96,20 +97,20 @@ pub(crate) enum Step {
 pub struct MoveView<S: Storage = FsStorage> {
     /// The replica.
     pub partition: Arc<Partition<S>>,
-    /// Position of the directory it moves to.
+    /// Index of the destination directory.
     pub target: usize,
-    /// End offset of the copy.
+    /// End offset of the future log.
     pub end: Offset,
-    /// Size of the copy.
+    /// Size of the future log.
     pub bytes: u64,
 }
 
-/// All moves that are under way.
+/// All moves in progress.
 pub(super) struct Moves<S: Storage> {
     active: Mutex<BTreeMap<TopicPartition, Arc<Move<S>>>>,
     /// Held while a move is started or cancelled, so that each replica has at most one.
     changing: Mutex<()>,
-    /// Directories that were chosen for replicas that do not exist yet.
+    /// Preferred directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
     signal: MoverSignal,
 }
@@ -121,18 +122,18 @@ impl<S: Storage> Default for Moves<S> {
     }
 }
 
-/// Maximum number of directories that are remembered for replicas that do not exist yet.
+/// Maximum number of preferred directories to remember.
 const PREFERRED_MAX: usize = 100_000;
-/// Longest name of a directory in file systems.
+/// Maximum length of a directory name on common file systems.
 const NAME_MAX: usize = 255;
 
 impl<S: Storage> LogDirectories<S> {
-    /// The handle that the driver waits on.
+    /// The signal that the driver waits on.
     pub(crate) fn mover(&self) -> &MoverSignal {
         &self.moves.signal
     }
 
-    /// The moves that are under way.
+    /// The moves in progress.
     pub(crate) fn active_moves(&self) -> Vec<Arc<Move<S>>> {
         self.moves.active.lock().values().cloned().collect()
     }
@@ -142,7 +143,7 @@ impl<S: Storage> LogDirectories<S> {
         entry.filter(|entry| entry.partition.id() == partition.id())
     }
 
-    /// Removes a move from those under way, unless a later one has taken its place.
+    /// Unregisters a move, unless a later move has replaced it.
     fn unregister_move(&self, entry: &Arc<Move<S>>) {
         let (mut active, name) = (self.moves.active.lock(), entry.partition.topic_partition());
         if active.get(name).is_some_and(|other| Arc::ptr_eq(other, entry)) {
@@ -151,7 +152,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// The directory that the controller was told a replica is about to move to.
+    /// The destination directory of a replica's move, if it has been reported to the controller.
     pub(super) fn announced_target(&self, partition: &Partition<S>) -> Option<DirectoryId> {
         let entry =
             self.move_of(partition).filter(|entry| entry.announced.load(Ordering::Acquire))?;
@@ -169,7 +170,7 @@ impl<S: Storage> LogDirectories<S> {
         self.active_moves().into_iter().map(view).collect()
     }
 
-    /// Checks the target directory of a request, in Kafka's order.
+    /// Validates a request's destination directory, with the checks in Kafka's order.
     pub fn check_target(&self, path: &str, partition: &TopicPartition) -> Result<usize, MoveError> {
         if future_dir_name(partition, Uuid::default()).len() > NAME_MAX {
             return Err(MoveError::NameTooLong);
@@ -183,7 +184,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Remembers the directory for a replica that does not exist yet.
+    /// Sets the preferred directory for a replica that does not exist yet.
     pub fn prefer(&self, partition: TopicPartition, place: usize) {
         let mut preferred = self.moves.preferred.lock();
         if preferred.len() < PREFERRED_MAX || preferred.contains_key(&partition) {
@@ -191,14 +192,14 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Takes the directory that was remembered for a replica, if it is in service.
+    /// Removes a replica's preferred directory, and returns it if it is online.
     pub(super) fn take_preferred(&self, partition: &TopicPartition) -> Option<usize> {
         let place = self.moves.preferred.lock().remove(partition)?;
         self.dirs.get(place).is_some_and(|dir| !dir.is_offline()).then_some(place)
     }
 
-    /// Starts to move a replica. A running move to another directory is cancelled, also if the replica is to stay where
-    /// it is.
+    /// Starts moving a replica. Cancels any move in progress to a different directory, even if `target` is the
+    /// replica's current directory.
     pub fn begin_move(
         &self,
         partition: &Arc<Partition<S>>,
@@ -206,7 +207,7 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<(), MoveError> {
         let _changing = self.moves.changing.lock();
         let name = partition.topic_partition();
-        // The partition may have been deleted, and its name belong to another topic by now.
+        // The partition may have been deleted, and its name may belong to another topic by now.
         if self.partitions.by_id(partition.id()).is_none() {
             return Ok(());
         }
@@ -217,7 +218,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             self.cancel_move(&earlier, &mut state);
         }
-        // In this order, because a move that ends changes the directory before it is unregistered.
+        // The order of these checks matters: a finishing move changes the directory before it is unregistered.
         if self.move_of(partition).is_some() || partition.directory() == target {
             return Ok(());
         }
@@ -229,7 +230,7 @@ impl<S: Storage> LogDirectories<S> {
         let log = dir.online().ok_or(MoveError::Offline)?;
         let (unique, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
         let storage = log.storage().clone();
-        // Recovery must find one future log at most, and no checkpoint of an earlier log with this name.
+        // Recovery must find at most one future log, and no checkpoint entry of an earlier log with this name.
         let vacated = self
             .finish_deletions_of(name)
             .and_then(|()| self.lower_checkpoints(target, name, |_| None));
@@ -243,7 +244,7 @@ impl<S: Storage> LogDirectories<S> {
             None => Ok(()),
             Some(Ok(relocation)) => {
                 tracing::info!(partition = %name, from = self.path_of(partition.directory()),
-                    to = dir.path, "a replica moves");
+                    to = dir.path, "started moving a replica to another log directory");
                 partition.pause_compaction();
                 self.register_move(partition, target, relocation);
                 Ok(())
@@ -282,7 +283,7 @@ impl<S: Storage> LogDirectories<S> {
         self.mover().wake();
     }
 
-    /// Continues a move of an earlier run. If its future log is unusable, the copy starts over.
+    /// Resumes a move from an earlier run. If its future log is unusable, the copy starts over.
     pub(super) fn resume_move(&self, partition: &Arc<Partition<S>>, config: &PartitionConfig) {
         let name = partition.topic_partition();
         for (target, dir) in self.dirs.iter().enumerate() {
@@ -301,24 +302,24 @@ impl<S: Storage> LogDirectories<S> {
                 });
             match resumed {
                 Ok(Some(relocation)) => {
-                    tracing::info!(partition = %name, to = dir.path, "a replica goes on moving");
+                    tracing::info!(partition = %name, to = dir.path, "resumed moving a replica to another log directory");
                     partition.pause_compaction();
                     self.register_move(partition, target, relocation);
                 }
                 Ok(None) => self.delete_log(target, name, path),
-                // The partition's own log is open, so the copy has nothing that would be lost.
+                // The partition's current log is open, so deleting the future log loses nothing.
                 Err(error) => {
-                    tracing::warn!(partition = %name, %error, "the future log is copied again");
+                    tracing::warn!(partition = %name, %error, "the future log is unusable; restarting the copy");
                     self.delete_log(target, name, path);
                     if let Err(error) = self.begin_move(partition, target) {
-                        tracing::error!(partition = %name, ?error, "the move is given up");
+                        tracing::error!(partition = %name, ?error, "failed to restart the replica move; abandoning it");
                     }
                 }
             }
         }
     }
 
-    /// Does one step of a move, which copies at most `max_bytes`.
+    /// Performs one step of a move, copying at most `max_bytes`.
     pub(crate) fn step_move(&self, entry: &Arc<Move<S>>, max_bytes: usize) -> Step {
         let mut state = entry.state.lock();
         let stepped = self.copy(entry, &mut state, max_bytes);
@@ -342,11 +343,11 @@ impl<S: Storage> LogDirectories<S> {
         let now = self.node.clock.wall();
         let Some(relocation) = &mut state.relocation else { return Ok(Step::Over) };
         let job = entry.partition.with_log(|log| relocation.plan(log, max_bytes, now));
-        // The partition is deleted, and its deletion also ends the move.
+        // The partition has been deleted; the deletion also ends the move.
         let Some(job) = job else { return Ok(Step::Waits) };
         let job = job?;
         if !job.is_empty() {
-            // The copy stops before it takes the last free space from the producers.
+            // Stop copying before using up the free space that producers need.
             if self.dirs.get(entry.target).is_some_and(|dir| dir.handle.is_low_on_space()) {
                 return Ok(Self::stall(entry, state, Shortage::Space));
             }
@@ -355,7 +356,7 @@ impl<S: Storage> LogDirectories<S> {
             relocation.append(&job, records, now)?;
             state.stalled = false;
         }
-        // The copy has nearly caught up: only records that producers add meanwhile are missing.
+        // At the log end the future log has nearly caught up: it is missing only records appended in the meantime.
         match state.stage {
             _ if !job.reaches_end() => {}
             Stage::Copying => {
@@ -373,8 +374,8 @@ impl<S: Storage> LogDirectories<S> {
         Ok(if job.is_empty() { Step::Waits } else { Step::Copied(job.len()) })
     }
 
-    /// Tells the controller of the new directory. Always, because the answer to an older assignment may still be
-    /// pending.
+    /// Reports the new directory to the controller. This is unconditional, because the response to an older assignment
+    /// may still be pending.
     fn announce(&self, entry: &Move<S>) -> Stage {
         entry.announced.store(true, Ordering::Release);
         match self.dirs.get(entry.target).and_then(|dir| dir.id) {
@@ -395,16 +396,16 @@ impl<S: Storage> LogDirectories<S> {
             Ok(deleted) => {
                 self.discard(before, deleted);
                 self.unregister_move(entry);
-                // Without it a power cut makes recovery cut the log at a gap of more than 2^31 offsets.
+                // Otherwise, after a power loss, recovery would truncate the log at a gap of more than 2^31 offsets.
                 self.write_checkpoint(Checkpoint::RecoveryPoints);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);
-                // Its failure may have been handled while the partition was not in it.
+                // The directory's failure may have been handled before the partition moved into it.
                 if dir.is_offline() {
                     entry.partition.fail();
                 }
                 let partition = entry.partition.topic_partition();
-                tracing::info!(%partition, to = dir.path, "a replica has moved");
+                tracing::info!(%partition, to = dir.path, "replaced the current log with the future log; replica move complete");
                 Ok(Step::Over)
             }
             Err((relocation, error)) => {
@@ -414,7 +415,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Handles a failed step. During a shortage the move waits, and after any other error it is cancelled.
+    /// Handles a failed step. A resource shortage stalls the move; any other error cancels it.
     fn step_failed(
         &self,
         entry: &Arc<Move<S>>,
@@ -425,7 +426,7 @@ impl<S: Storage> LogDirectories<S> {
         let source_failed = entry.partition.is_failed();
         match error {
             RelocateError::Source(error) => entry.partition.report_failure(error),
-            // The log could not get its name back.
+            // Renaming the log back to its original name failed.
             RelocateError::Target(error) if source_failed && Shortage::of(error).is_some() => {
                 entry.partition.report_failure(error);
             }
@@ -440,7 +441,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.note_move_error(&entry.partition, entry.target, error);
         if source_failed {
-            // Between the two renames the copy may be the only log; the next start finds out.
+            // Between the two renames the future log may be the only log; the next startup resolves this.
             self.leave_future(entry, state);
         } else if self.may_delete_future(&entry.partition) {
             self.cancel_move(entry, state);
@@ -453,14 +454,14 @@ impl<S: Storage> LogDirectories<S> {
     fn stall(entry: &Move<S>, state: &mut State<S>, shortage: Shortage) -> Step {
         if !std::mem::replace(&mut state.stalled, true) {
             let partition = entry.partition.topic_partition();
-            tracing::error!(%partition, "out of {shortage}: the move waits");
+            tracing::error!(%partition, "out of {shortage}: the replica move is stalled");
         }
         Step::Waits
     }
 
     fn note_move_error(&self, partition: &Partition<S>, target: usize, error: &RelocateError) {
         let source = std::error::Error::source(error).map(ToString::to_string);
-        tracing::error!(partition = %partition.topic_partition(), %error, source, "a move failed");
+        tracing::error!(partition = %partition.topic_partition(), %error, source, "replica move failed");
         let place = match error {
             RelocateError::Source(_) => partition.directory(),
             _ => target,
@@ -480,7 +481,7 @@ impl<S: Storage> LogDirectories<S> {
             let is_target = |entry: &Arc<Move<S>>| self.place_of(directory) == Some(entry.target);
             if let Some(entry) = entry.filter(is_target) {
                 let mut state = entry.state.lock();
-                // The answer may be to an assignment from before this move.
+                // The response may be for an assignment that predates this move.
                 if state.stage == Stage::Announced {
                     state.stage = Stage::Agreed;
                 }
@@ -490,7 +491,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// The lines of the future logs in a checkpoint, by directory. One that may replace its log has that log's start.
+    /// The checkpoint entries for the future logs, with their directory indexes. A future log that may replace the
+    /// current log uses that log's start offset.
     pub(super) fn move_lines(&self, which: Checkpoint) -> Vec<(usize, TopicPartition, Offset)> {
         let line = |entry: Arc<Move<S>>| {
             let offset = match which {
@@ -505,7 +507,7 @@ impl<S: Storage> LogDirectories<S> {
         self.active_moves().into_iter().filter_map(line).collect()
     }
 
-    /// Position of the directory that a replica is moving to.
+    /// Index of the directory that a replica is moving to.
     pub(super) fn move_target(&self, partition: &Partition<S>) -> Option<usize> {
         self.move_of(partition).map(|entry| entry.target)
     }

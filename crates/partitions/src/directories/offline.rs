@@ -1,7 +1,7 @@
-//! Partitions that the metadata places on this broker, and that it cannot serve.
+//! Partitions that are assigned to this broker but that it cannot serve.
 //!
-//! Their logs may have the only copy of acknowledged records, so nothing in them is changed. The controller is notified
-//! through the replica's directory (KIP-858), and another replica leads if one is eligible.
+//! Their logs may hold the only copy of acknowledged records, so they are never modified. The controller is notified
+//! through the replica's directory assignment (KIP-858), and elects another replica if one is eligible.
 
 use ottla_log::{OpenError, PartitionLog, Shortage, Storage};
 use ottla_metadata::{LeaderRecovery, PartitionState};
@@ -18,27 +18,28 @@ use crate::partitions::PartitionId;
 pub(super) struct Offline<S: Storage> {
     pub(super) name: TopicPartition,
     pub(super) obstacle: Obstacle<S>,
-    /// Its directory, if one was found and is not open.
+    /// The partition directory, if one was found and is not open.
     pub(super) found: Option<Box<FoundLog>>,
-    /// Whether the metadata placed it here before this process began, so that it should have a log.
+    /// Whether the partition was assigned to this broker before startup, and so should have a log.
     pub(super) expected: bool,
 }
 
 /// Why a partition cannot be served.
 pub(super) enum Obstacle<S: Storage> {
-    /// The disk returned an error. It is tried again when the partition's metadata changes.
+    /// The disk returned an error. Opening is retried when the partition's metadata changes.
     Disk,
-    /// It is tried again every second.
+    /// A resource shortage. Opening is retried every second.
     Shortage,
-    /// Something that is no directory has its name.
+    /// The partition's path exists but is not a directory.
     Unreachable,
-    /// Its topic uses tiered storage.
+    /// The topic uses tiered storage.
     Tiered,
-    /// Once the replica is neither in sync nor eligible, the corrupt part is quarantined and fetched from the leader.
+    /// The log is corrupt. Once the replica is neither in sync nor eligible, the corrupt part is quarantined and
+    /// re-replicated from the leader.
     Corrupt,
-    /// The log is missing or too short, and must not lead while another replica may have more.
+    /// The log is missing or too short, so the replica must not lead while another one may have more records.
     Incomplete {
-        /// What is left of it, and the position of its log directory.
+        /// The remaining log, and the index of its log directory.
         log: Option<(usize, Box<PartitionLog<S>>)>,
         /// Whether the controller has recorded the replica as lost.
         confirmed: bool,
@@ -56,7 +57,7 @@ impl<S: Storage> Obstacle<S> {
     }
 }
 
-/// Whether another broker leads, and a replica can be elected only after it has caught up with that one. Kafka's controller
+/// Whether another broker is leader, and this replica can be elected only after catching up with it. Kafka's controller
 /// leaves a lost replica in the ELR, but does not elect it.
 pub(super) fn is_replaceable(state: &PartitionState, node: NodeId) -> bool {
     state.leader.is_some_and(|leader| leader != node)
@@ -65,7 +66,7 @@ pub(super) fn is_replaceable(state: &PartitionState, node: NodeId) -> bool {
 }
 
 impl<S: Storage> Offline<S> {
-    /// Position of the log directory that has files of it.
+    /// Index of the log directory that contains the partition's files.
     pub(super) fn place(&self) -> Option<usize> {
         match &self.obstacle {
             Obstacle::Incomplete { log: Some((place, _)), .. } => Some(*place),
@@ -73,7 +74,7 @@ impl<S: Storage> Offline<S> {
         }
     }
 
-    /// Whether it may be opened in this state of the partition.
+    /// Whether the partition may be opened, given its current metadata.
     fn may_open(&self, state: &PartitionState, node: NodeId) -> bool {
         let replaceable = is_replaceable(state, node);
         match self.obstacle {
@@ -81,7 +82,7 @@ impl<S: Storage> Offline<S> {
             Obstacle::Unreachable => false,
             Obstacle::Corrupt => replaceable,
             Obstacle::Incomplete { confirmed, .. } => {
-                // The controller elects a lost replica only after it has compared the logs, or on the operator's order.
+                // The controller elects a lost replica only after comparing the logs, or at the operator's request.
                 let elected =
                     state.leader == Some(node) && state.recovery == LeaderRecovery::Recovering;
                 replaceable || state.replicas == [node] || confirmed && elected
@@ -103,14 +104,15 @@ impl<S: Storage> LogDirectories<S> {
             Obstacle::Disk if dir.is_none_or(|dir| dir.is_offline()) => None,
             Obstacle::Shortage | Obstacle::Tiered => {
                 let id = dir.and_then(|dir| dir.id).or_else(|| self.online_directories().pop());
-                // A replica that is lost stays so until it was looked at.
+                // A lost replica stays marked as lost until its log has been checked.
                 let may_yield =
                     1 < wanted.state.replicas.len() && assigned != Some(DirectoryId::LOST);
                 id.map(starved).filter(|_| may_yield)
             }
             _ => Some(DirectoryId::LOST),
         };
-        // After a restart the controller may have it as lost already, so that no change of the metadata follows.
+        // After a restart the controller may already have the replica marked as lost, in which case no metadata change
+        // follows.
         let is_repairable = matches!(offline.obstacle, Obstacle::Corrupt)
             && offline.found.as_ref().is_some_and(|found| !found.info.accept_damage)
             && is_replaceable(wanted.state, self.node.id());
@@ -123,7 +125,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// What there is to open of a partition. None if it is offline and must stay so.
+    /// Finds a partition's state on disk. Returns `None` if the partition is offline and must remain so.
     pub(super) fn look_for(&self, wanted: &mut Wanted<'_>) -> Option<OnDisk<S>> {
         let mut all = self.offline.lock();
         let Some(offline) = all.get_mut(&wanted.id) else {
@@ -163,20 +165,20 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Whether the controller still counts on a replica that is incomplete. The broker stays fenced until then, so that
-    /// the replica is not elected.
+    /// Whether any incomplete replica has not yet been marked as lost by the controller. The broker stays fenced until
+    /// it is, so that the replica cannot be elected.
     pub fn has_unreported_losses(&self) -> bool {
         let unreported =
             |it: &Offline<S>| matches!(it.obstacle, Obstacle::Incomplete { confirmed: false, .. });
         self.offline.lock().values().any(unreported)
     }
 
-    /// Whether this broker has the partition but cannot serve it.
+    /// Whether this broker hosts the partition but cannot serve it.
     pub(crate) fn is_offline(&self, id: PartitionId) -> bool {
         self.offline.lock().contains_key(&id)
     }
 
-    /// Number of partitions that this broker has but cannot serve.
+    /// Number of partitions that this broker hosts but cannot serve.
     pub fn offline_count(&self) -> usize {
         self.offline.lock().len()
     }

@@ -1,7 +1,7 @@
-//! Opens and creates the partitions that the metadata places on this broker.
+//! Opens and creates the partitions that are assigned to this broker.
 //!
-//! A log is created only where no other is: a directory that has its name is kept as `-stray`, and the checkpoints
-//! forget the name first.
+//! A new log never overwrites another: an existing directory with the same name is renamed to `-stray`, and its
+//! checkpoint entries are removed first.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,7 @@ use crate::config::{PartitionConfigs, is_internal, is_tiered, replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
 
-/// After a change of more partitions than this, free memory is returned to the system.
+/// Free memory is returned to the operating system after a metadata change that affects more partitions than this.
 const MANY: usize = 500;
 
 /// A partition to open or create.
@@ -31,19 +31,19 @@ pub(super) struct Wanted<'a> {
     pub(super) name: TopicPartition,
     pub(super) state: &'a PartitionState,
     pub(super) config: Arc<PartitionConfig>,
-    /// Whether the metadata placed it here before this process began.
+    /// Whether the partition was assigned to this broker before startup.
     pub(super) expected: bool,
-    /// Whether it is offline.
+    /// Whether this is a retry for a partition that is currently offline.
     pub(super) is_retry: bool,
-    /// Whether its log is known to be incomplete, and may be served nevertheless.
+    /// Whether the log is known to be incomplete but may be served anyway.
     pub(super) accepts_loss: bool,
 }
 
-/// A partition's log, and the position of its log directory.
+/// A partition's log, and the index of its log directory.
 type Placed<S> = (usize, Box<PartitionLog<S>>);
 
 impl<S: Storage> LogDirectories<S> {
-    /// Opens or creates partitions that the metadata places here; returns those that can be served.
+    /// Opens or creates the partitions assigned to this broker, and returns those that can be served.
     pub(crate) fn open_partitions<'a>(
         &self,
         changes: &[(&'a PartitionDelta, &'a PartitionState)],
@@ -78,7 +78,7 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
         self.recover_all(&mut on_disk);
-        // All are judged before one is created, so that one rewrite of the checkpoints forgets all their names.
+        // Assess all logs before creating any, so that a single checkpoint rewrite removes all their entries.
         let judged = all.into_iter().zip(on_disk).filter_map(|(wanted, found)| {
             let log = self.judge(&wanted, found)?;
             Some((wanted, log))
@@ -96,18 +96,18 @@ impl<S: Storage> LogDirectories<S> {
             replicas if waited < replicas => {
                 tracing::error!(
                     replicas,
-                    "replicas are offline until there is disk space or a file descriptor for them"
+                    "replicas are offline until disk space or file descriptors become available"
                 );
             }
             0 if 0 < waited => {
-                tracing::info!("no replica waits for disk space or a file descriptor any more")
+                tracing::info!("replicas are no longer waiting for disk space or file descriptors")
             }
             _ => {}
         }
         opened
     }
 
-    /// The log to serve, or none if one is to be created. The outer none means that the partition is offline.
+    /// Returns the log to serve, `Some(None)` if one must be created, or `None` if the partition is offline.
     fn judge(&self, wanted: &Wanted<'_>, found: OnDisk<S>) -> Option<Option<Placed<S>>> {
         let log = match found {
             OnDisk::Failed(error, found) => {
@@ -117,11 +117,12 @@ impl<S: Storage> LogDirectories<S> {
             OnDisk::Unrecovered(_) => unreachable!("all logs were recovered"),
             OnDisk::Log(place, log) => Some((place, log)),
             OnDisk::Nothing => {
-                // The directory that the controller names may be offline.
+                // The directory that the controller has assigned may be offline.
                 let elsewhere = wanted.state.directory(self.node.id()).is_some_and(|id| {
                     id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING
                 }) && self.assigned_place(wanted).is_none();
-                // The only replica may be in it even so: a broker accepts records before the controller knows where.
+                // A sole replica may be in an offline directory even without an assignment: a broker accepts records
+                // before the controller knows the directory.
                 let is_only = wanted.expected && wanted.state.replicas.len() == 1;
                 if (elsewhere || is_only)
                     && let Err(error) = self.check_complete()
@@ -149,10 +150,11 @@ impl<S: Storage> LogDirectories<S> {
             // It is retried every second, and `open_partitions` logs all such partitions in one line.
             Obstacle::Shortage => None,
             Obstacle::Unreachable => Some(
-                "a file, or a symbolic link whose target is missing, has its name; restore the directory and restart the broker",
+                "its path is a file or a dangling symbolic link; restore the directory and restart the broker",
             ),
             Obstacle::Corrupt => Some(
-                "it is fetched again if another replica leads; otherwise stop the broker and run `ottla log repair` on its directory",
+                "it will be re-replicated if another replica becomes leader; otherwise stop the broker and run \
+                 `ottla log repair` on its directory",
             ),
             _ => Some("check the disk"),
         };
@@ -164,7 +166,8 @@ impl<S: Storage> LogDirectories<S> {
 
     fn reject_tiered(&self, wanted: &Wanted<'_>, found: OnDisk<S>) {
         if !wanted.is_retry {
-            tracing::error!(partition = %wanted.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered storage; reassign it to Kafka's brokers");
+            tracing::error!(partition = %wanted.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered \
+                 storage; reassign it to Kafka brokers");
         }
         let found = match found {
             OnDisk::Unrecovered(found) => Some(found),
@@ -173,8 +176,8 @@ impl<S: Storage> LogDirectories<S> {
         self.set_offline(wanted, wanted.offline(Obstacle::Tiered, found));
     }
 
-    /// Why this broker must not start, if it has the log of a tiered topic. It would serve the first local offset as the
-    /// log start offset, and Kafka deletes all remote segments before that.
+    /// Returns an error message if this broker has a log of a tiered topic, in which case it must not start. It would
+    /// report the first local offset as the log start offset, and Kafka would delete all remote segments below that.
     pub(crate) fn tiered_log(&self, delta: &ImageDelta, image: &ClusterImage) -> Option<String> {
         if self.has_metadata.load(Ordering::Acquire) {
             return None;
@@ -189,15 +192,16 @@ impl<S: Storage> LogDirectories<S> {
             |name: &_| self.dirs.iter().any(|dir| dir.left.lock().partitions.contains_key(name));
         let TopicPartition { topic, .. } = names.find(is_here)?;
         Some(format!(
-            "topic {topic} has remote.storage.enable=true, and Ottla has no tiered storage. No partition was changed. \
-             Start Kafka on this node again, and reassign the topic to other brokers or turn its tiering off"
+            "topic {topic} has remote.storage.enable=true, and Ottla has no tiered storage. No partition was \
+             changed. Start Kafka on this node again, and reassign the topic to other brokers or disable its \
+             tiered storage"
         ))
     }
 
-    /// Makes a partition of its log.
+    /// Creates the partition for a log and starts serving it.
     fn serve(&self, wanted: &Wanted<'_>, (place, log): Placed<S>) -> Option<Arc<Partition<S>>> {
         let dir = self.dirs.get(place)?;
-        // What the last run had under this name was adopted, or renamed to make way.
+        // Any log of the previous run with this name has been adopted, or renamed out of the way.
         dir.left.lock().partitions.remove(&wanted.name);
         let checkpoints = dir.checkpoints.lock();
         let [committed, cleaned] = [Checkpoint::HighWatermarks, Checkpoint::CleanerOffsets]
@@ -215,14 +219,15 @@ impl<S: Storage> LogDirectories<S> {
         self.partitions.insert(partition.clone());
         self.offline.lock().remove(&wanted.id);
         self.resume_move(&partition, &wanted.config);
-        // The directory may have failed while the partition was not among those that fail with it.
+        // The directory's failure may have been handled before the partition was registered.
         if dir.is_offline() {
             partition.fail();
         }
         Some(partition)
     }
 
-    /// Lets an open partition's own offsets replace those of the last run, at once if its log is shorter than they say.
+    /// Replaces the previous run's checkpoint entries with the open partition's offsets, immediately if the log ends
+    /// below them.
     fn adopt_checkpoints(&self, partition: &Partition<S>) {
         let (place, name) = (partition.directory(), partition.topic_partition());
         let end = partition.with_log(|log| log.end_offset());
@@ -236,13 +241,13 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().for_each(|dir| dir.checkpoints.lock().release(name));
     }
 
-    /// Completes a change of the metadata, once all of its partitions are open.
+    /// Finishes applying a metadata change, once all of its partitions are open.
     pub(crate) fn metadata_applied(&self, delta: &ImageDelta, image: &ClusterImage) {
         if delta.partitions.len() > MANY {
             self.metadata_loaded.store(true, Ordering::Release);
         }
-        // An unfenced broker has all metadata up to its registration. Before that, a partition that was found on disk
-        // may be unknown only because its records have not arrived yet.
+        // An unfenced broker has all metadata up to its registration. Before that, a partition found on disk may be
+        // unknown only because its metadata records have not arrived yet.
         let own = image.broker(self.node.id());
         if own.is_some_and(|own| !own.fenced && own.incarnation == self.node.identity.incarnation)
             && !self.strays_set.swap(true, Ordering::AcqRel)
@@ -251,7 +256,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Renames logs that the metadata does not know to `-stray`, instead of deleting them.
+    /// Renames logs that are not in the metadata to `-stray` instead of deleting them.
     fn set_strays(&self) {
         let offline: BTreeSet<_> = self.offline.lock().values().map(|it| it.name.clone()).collect();
         for dir in &self.dirs {
@@ -263,7 +268,7 @@ impl<S: Storage> LogDirectories<S> {
             strays.extend(left.futures.extract_if(.., unknown));
             drop(left);
             for (partition, path) in strays {
-                // It logs its errors, and the next start tries again.
+                // Errors are already logged, and the next startup retries.
                 let _ = dir.set_stray(&partition, &path);
             }
             dir.checkpoints.lock().release_except(&offline);
@@ -325,8 +330,8 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.get(place).is_some_and(|dir| dir.handle.shortage() != Some(Shortage::Space))
     }
 
-    /// The directory with the fewest partitions among those that have space. If all are cordoned, which happened after
-    /// the controller had chosen this broker, it is the first one, as in Kafka.
+    /// The directory with the fewest partitions among those with free space. If all were cordoned after the controller
+    /// chose this broker, returns the first one, as Kafka does.
     fn emptiest(&self) -> Option<usize> {
         let mut counts = vec![0_usize; self.dirs.len()];
         for partition in self.partitions.all() {

@@ -1,5 +1,5 @@
-//! Gets a broker through a full disk or a lack of file descriptors: frees space at once, repeats what has failed, and
-//! lets replicas that can write take over meanwhile.
+//! Handles a full disk or file descriptor exhaustion: frees space immediately, retries failed operations, and meanwhile
+//! hands leadership to replicas that can write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Lets other replicas take over from those that have met a shortage which still lasts.
+    /// Lets other replicas take over from those that are still affected by a resource shortage.
     pub(crate) fn yield_starved(&self) {
         let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved());
         starved
@@ -21,7 +21,7 @@ impl<S: Storage> LogDirectories<S> {
             .for_each(|it| self.reconcile_directory(&it));
     }
 
-    /// Called every second.
+    /// Frees space where it is low, and retries the operations that a shortage has failed. Called every second.
     pub(crate) fn relieve_shortages(&self) {
         self.finish_deletions();
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
@@ -49,17 +49,18 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Whether a partition is a symbolic link to another file system that is full.
+    /// Whether any partition is a symbolic link to another file system that is full.
     pub fn has_full_links(&self) -> bool {
         self.dirs.iter().any(|dir| !dir.is_offline() && !dir.handle.full_links().is_empty())
     }
 
-    /// Number of partitions that a shortage keeps from being opened.
+    /// Number of partitions that cannot be opened because of a resource shortage.
     pub(super) fn awaiting_resources(&self) -> usize {
         self.offline.lock().values().filter(|it| matches!(it.obstacle, Obstacle::Shortage)).count()
     }
 
-    /// Applies retention to these directories and to full links, and removes deleted files, without the usual intervals and delays.
+    /// Applies retention to these directories and to partitions linked to a full disk, and removes deleted files,
+    /// skipping the usual intervals and delays.
     fn free_space(&self, places: &[usize]) {
         self.empty_trash(None);
         let now = self.node.clock.wall();
@@ -73,13 +74,13 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Completes when [`LogDirectories::add_retries`] has something.
+    /// Completes when [`LogDirectories::add_retries`] has partitions to add.
     pub async fn retry_due(&self) {
         self.retry_due.notified().await;
     }
 
-    /// Adds the partitions to open, recover or repair again to a change of the metadata, as unchanged ones. So this
-    /// happens on the thread that applies the metadata, and coordinators learn of it.
+    /// Adds the partitions whose open, recovery or repair must be retried to a metadata delta, as unchanged entries.
+    /// The retries thus run on the thread that applies the metadata, and the coordinators are notified of them.
     pub fn add_retries(&self, delta: &mut ImageDelta, image: &ClusterImage) {
         let mut ids: BTreeSet<PartitionId> = std::mem::take(&mut *self.retry.lock());
         let offline = self.offline.lock();
@@ -105,14 +106,14 @@ impl<S: Storage> LogDirectories<S> {
         delta.partitions.extend(ids.into_iter().filter_map(unchanged));
     }
 
-    /// Recovers a partition's log if a shortage has failed it; returns whether it has.
+    /// Recovers a partition's log that failed because of a resource shortage. Returns whether it was recovered.
     pub(crate) fn recover_failed(&self, partition: &Arc<Partition<S>>) -> bool {
         let dir = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline());
         let Some(dir) = dir.filter(|_| partition.needs_recovery()) else { return false };
         let name = partition.topic_partition();
         match partition.recover(self.node.clock.wall()) {
             Ok(recovered) => {
-                tracing::info!(partition = %name, "the log was recovered");
+                tracing::info!(partition = %name, "recovered the log");
                 self.write_checkpoints_soon();
                 recovered
             }
@@ -122,7 +123,7 @@ impl<S: Storage> LogDirectories<S> {
                     dir.handle.note_starved(partition.id());
                 } else {
                     let source = std::error::Error::source(&error);
-                    tracing::error!(partition = %name, %error, source, "the log cannot be recovered; the partition is offline until the next start");
+                    tracing::error!(partition = %name, %error, source, "failed to recover the log; the partition is offline until the next restart");
                 }
                 false
             }

@@ -1,5 +1,5 @@
-//! Stores the size of each log at a clean shutdown, and keeps it until that log is served, so that a restart does not hide
-//! a change.
+//! Stores the size of each log at a clean shutdown and keeps it until the log is served again, so that changes are
+//! detected even across another restart.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use ottla_types::{BrokerEpoch, TopicPartition};
 use super::LogDirectories;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Stores the sizes of a directory's logs, which are closed.
+    /// Stores the sizes of a directory's logs, which must be closed.
     pub(super) fn store_sizes(
         &self,
         place: usize,
@@ -20,14 +20,15 @@ impl<S: Storage> LogDirectories<S> {
         let sizes = here.filter_map(|it| {
             Some((it.topic_partition().clone(), it.with_log(|log| LogSize::of(log))?))
         });
-        // A log that is missing may be restored.
+        // Keep the sizes of missing logs, since they may be restored.
         let mut all =
             self.dirs.get(place).map(|it| it.left.lock().sizes.clone()).unwrap_or_default();
         all.extend(sizes);
         dir.write_sizes(epoch, all)
     }
 
-    /// Drops all sizes but those of offline partitions, before the logs of the `opening` ones change.
+    /// Drops all stored sizes except those of partitions that stay offline. Called before the logs in `opening` are
+    /// modified.
     pub(super) fn forget_sizes<'a>(&self, opening: impl Iterator<Item = &'a TopicPartition>) {
         if self.dirs.iter().all(|dir| dir.left.lock().sizes.is_empty()) {
             return;

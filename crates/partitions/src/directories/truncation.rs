@@ -1,5 +1,5 @@
-//! Truncates followers' logs. The checkpoints are lowered first, so that no crash leaves one that describes removed
-//! records.
+//! Truncates follower logs. The checkpoints are lowered first, so that a crash never leaves a checkpoint that refers to
+//! removed records.
 
 use std::sync::Arc;
 
@@ -10,23 +10,24 @@ use ottla_types::Offset;
 use super::LogDirectories;
 use crate::partition::{CheckpointLimits, FollowError, Partition};
 
-/// How a follower's log is changed.
+/// The kind of truncation to apply to a follower's log.
 #[derive(Clone, Copy, Debug)]
 pub enum Cut {
-    /// Truncates it to this offset.
+    /// Truncates the log to this offset.
     To(Offset),
-    /// Empties it; it continues at this offset.
+    /// Truncates the log fully and restarts it at this offset.
     StartOver(Offset),
-    /// Keeps the records and rebuilds the epochs. The leader has the fetch offset but rejects the epoch of the last
-    /// record, so the epochs noted here are wrong.
+    /// Keeps the records and rebuilds the leader epoch cache. The leader has the fetch offset but rejects the last
+    /// record's epoch, so the local cache must be wrong.
     RecountEpochs,
 }
 
-/// Changes of logs, each with the position of the fetch whose response has led to it.
+/// Truncations to apply, each with the position of the fetch that triggered it.
 pub type Cuts<S> = Vec<(Arc<Partition<S>>, Position, Cut)>;
 
 impl Cut {
-    /// Where the log will end at most, if records are removed. Cutting an epoch without records changes no file.
+    /// Upper bound on the new log end offset, if records are removed. Truncating an epoch without records changes no
+    /// file.
     fn limit(self, sent: &Position) -> Option<Offset> {
         match self {
             Self::To(to) => (to < sent.offset).then_some(to),
@@ -37,9 +38,9 @@ impl Cut {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Changes the logs; returns the partitions for which that has failed. Waits for the disk.
+    /// Applies the truncations and returns the partitions for which they failed. Blocks on disk I/O.
     pub fn cut(&self, cuts: Cuts<S>) -> Vec<Arc<Partition<S>>> {
-        // All are announced first, so that each checkpoint is written once.
+        // Announce all truncations first, so that each checkpoint is written only once.
         let announce = |(partition, sent, cut): &(Arc<Partition<S>>, Position, Cut)| {
             let empties = matches!(cut, Cut::StartOver(start) if *start != sent.offset);
             Some(partition.announce_truncation(cut.limit(sent)?, empties))
@@ -59,7 +60,7 @@ impl<S: Storage> LogDirectories<S> {
                     Ok(())
                 }
             };
-            // The cause was logged where it was met.
+            // The cause was logged where it occurred.
             if let Err(FollowError::Failed) = done {
                 failed.push(partition);
             }
@@ -67,7 +68,7 @@ impl<S: Storage> LogDirectories<S> {
         failed
     }
 
-    /// Lowers the checkpoints for a truncation that was announced; false if that has failed, which cancels it.
+    /// Lowers the checkpoints for an announced truncation. On failure, cancels the truncation and returns false.
     pub(super) fn prepare_truncation(
         &self,
         partition: &Partition<S>,

@@ -1,4 +1,4 @@
-//! Regular tasks for the log directories: retention, idle files, deletion of files.
+//! Periodic log directory tasks: retention, closing idle files, and removing deleted files.
 
 use std::sync::atomic::Ordering;
 
@@ -16,13 +16,13 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Closes the files of partitions without an append since the last call.
+    /// Closes the files of partitions that have had no append since the last call.
     pub(crate) fn close_idle_files(&self) {
         self.dirs.iter().for_each(|dir| dir.handle.open_files().close_idle());
     }
 
-    /// Writes checkpoints and removes deleted files that are due, and returns free memory to the system after a large
-    /// change.
+    /// Writes pending checkpoints, removes deleted files that are due, and returns free memory to the operating system
+    /// after a large metadata change.
     pub(crate) fn tidy_up(&self, now: MonoTime) {
         if self.metadata_loaded.swap(false, Ordering::AcqRel) {
             ottla_sys::release_free_memory();
@@ -34,7 +34,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_recovered =
             self.strays_set.load(Ordering::Acquire) && self.awaiting_resources() == 0;
         if is_recovered && !self.has_lacking_replicas() {
-            // A log that could not be opened must be recovered as after a power cut at a later start.
+            // A log that failed to open must still get power-loss recovery at a later startup.
             let is_open = |place| self.offline.lock().values().all(|it| it.place() != Some(place));
             for (place, dir) in self.dirs.iter().enumerate() {
                 if dir.has_unstored_boot_id() && dir.is_checked() && is_open(place) {
@@ -55,7 +55,7 @@ impl<S: Storage> LogDirectories<S> {
         if expired.is_empty() {
             return;
         }
-        // A power cut may bring any of the deleted segments back; the log start offset hides them.
+        // A power loss may bring back any of the deleted segments; the log start offset hides them.
         self.write_checkpoint(Checkpoint::LogStarts);
         for (start, partition, expiry) in expired {
             let name = partition.topic_partition();
@@ -68,18 +68,18 @@ impl<S: Storage> LogDirectories<S> {
             let Some(deleted) = partition.delete_expired(expiry) else { continue };
             if !deleted.segments.is_empty() {
                 let count = deleted.segments.len();
-                tracing::info!(partition = %name, count, "segments expired");
+                tracing::info!(partition = %name, count, "deleted segments due to retention");
             }
             let due = self.node.clock.now().after(partition.file_delete_delay());
             self.discard_files(due, deleted);
         }
     }
 
-    /// Applies retention to a partition in the slower way that needs neither free space nor a checkpoint.
+    /// Applies retention to a partition by a slower method that needs neither free space nor a checkpoint.
     pub(super) fn purge_expired(&self, partition: &Partition<S>, now: WallTime) {
         let (count, bytes) = partition.purge_expired(now);
         if 0 < count {
-            tracing::info!(partition = %partition.topic_partition(), count, bytes, "segments expired, and were removed at once");
+            tracing::info!(partition = %partition.topic_partition(), count, bytes, "deleted segments due to retention and removed their files immediately");
             self.write_checkpoints_soon();
         }
     }

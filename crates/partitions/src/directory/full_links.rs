@@ -1,6 +1,7 @@
-//! Partitions that are symbolic links to another file system, which is full while their log directory is not.
+//! Tracks partitions that are symbolic links to another file system that is full, while their log directory is not.
 //!
-//! Each is starved on its own. The directory's reserve is of no use to them, and its other partitions keep working.
+//! Each such partition is starved individually. The directory's space reserve cannot help it, and the directory's other
+//! partitions keep working.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,19 +20,19 @@ use crate::partitions::PartitionId;
 #[derive(Debug, Default)]
 pub(super) struct FullLinks {
     paths: Mutex<BTreeMap<PartitionId, PathBuf>>,
-    /// Whether there has been one, so that appends otherwise take no lock.
+    /// Whether any link has ever been full. Lets appends skip the lock in the common case.
     any: AtomicBool,
 }
 
-/// A target has space again once this fraction of its file system is free, or [`RESUME_BYTES_MAX`].
+/// A link target has space again once `1 / RESUME_FRACTION` of its file system, or [`RESUME_BYTES_MAX`], is free.
 const RESUME_FRACTION: u64 = 16;
 const RESUME_BYTES_MAX: u64 = 64 << 20;
 
-/// Recovery removes it by its suffix.
+/// Recovery removes a leftover probe file because of its `.tmp` suffix.
 const PROBE_FILE: &str = "ottla-probe.tmp";
 
 impl<S: Storage> Directory<S> {
-    /// As [`Directory::report`], for an error of a partition's own files.
+    /// Like [`Directory::report`], but for an error on a partition's files.
     pub(crate) fn report_of(&self, partition: &Partition<S>, error: &io::Error) {
         let path = Path::new(&self.path).join(partition.topic_partition().to_string());
         let is_link = |storage: &S| matches!(storage.link_target(&path), Ok(Some(_)));
@@ -52,18 +53,18 @@ impl<S: Storage> Directory<S> {
         }
     }
 
-    /// Whether a partition's link leads to a full disk.
+    /// Whether a partition's link points to a full disk.
     pub(crate) fn has_full_link(&self, partition: PartitionId) -> bool {
         self.full_links.any.load(Ordering::Acquire)
             && self.full_links.paths.lock().contains_key(&partition)
     }
 
-    /// The partitions whose links lead to a full disk.
+    /// The partitions whose links point to a full disk.
     pub(crate) fn full_links(&self) -> Vec<PartitionId> {
         self.full_links.paths.lock().keys().copied().collect()
     }
 
-    /// Forgets the links whose targets have space again, or that are gone.
+    /// Drops the links whose targets have space again or no longer exist.
     pub(super) fn check_full_links(&self) {
         let all = self.full_links.paths.lock().clone();
         for (partition, path) in all {
@@ -76,9 +77,9 @@ impl<S: Storage> Directory<S> {
                 Err(error) if Shortage::of(&error).is_some() => continue,
                 // The partition was deleted or moved.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // The partition's own writes show whether its disk has failed.
+                // The partition's own writes will reveal whether its disk has failed.
                 Err(error) => {
-                    tracing::warn!(%path, %error, "cannot check the free space behind a partition's symbolic link");
+                    tracing::warn!(%path, %error, "failed to check the free space at the target of a partition's symbolic link");
                 }
             }
             self.full_links.paths.lock().remove(&partition);
@@ -86,7 +87,7 @@ impl<S: Storage> Directory<S> {
     }
 }
 
-/// Only an allocation shows whether a quota or the inodes are still exhausted.
+/// Checks that `dir` has space again. Only a real allocation reveals whether a quota or the inodes are still exhausted.
 fn probe<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
     let Some(space) = storage.space(dir)? else { return Ok(()) };
     let needed = RESUME_BYTES_MAX.min(space.total / RESUME_FRACTION);

@@ -1,7 +1,7 @@
 //! Limits how many partitions of a log directory keep files open, and closes idle files.
 //!
-//! A partition is added when an append opens its file. The file is closed when other partitions need the place, or
-//! after some time without an append. The storage manages files that are only read.
+//! A partition is added when an append opens its file. The file is closed when another partition needs the slot, or
+//! after some time without an append. Files opened only for reading are managed by the storage layer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,19 +12,18 @@ use ottla_types::MonoTime;
 
 /// A partition that may have files open.
 pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
-    /// Closes the files, unless a sync is still due for some records; returns whether they are closed. Only an open
-    /// file reports failed writes at its next sync, so records that are only synced in the journal are synced in the
-    /// files first.
+    /// Closes the files unless a sync is still pending, and returns whether they are closed. Only an open file reports
+    /// failed writes at its next sync, so records that are durable only in the journal are first synced in the files.
     fn close_files(self: Arc<Self>) -> bool;
 
-    /// Syncs the files in this thread, so that they can be closed.
+    /// Syncs the files on the calling thread, so that they can be closed.
     fn sync_files(&self);
 
     /// Closes the files if nothing was appended since the last call; returns whether they are closed.
     fn close_idle_files(self: Arc<Self>) -> bool;
 
-    /// Asks for a sync once records have been unsynced for `flush.ms`. It is called for partitions with open files, and
-    /// files are not closed before that sync.
+    /// Requests a sync once records have been unsynced for `flush.ms`. Called for partitions with open files; the files
+    /// stay open until that sync.
     fn sync_if_old(self: Arc<Self>, now: MonoTime);
 }
 
@@ -32,21 +31,23 @@ pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     most: usize,
-    /// Beyond this number an append waits for the sync of another partition's files, because a sync needs descriptors too.
+    /// Above this limit, an append waits for another partition's files to be synced and closed, because a sync needs
+    /// file descriptors too.
     hard_limit: AtomicUsize,
     partitions: Mutex<VecDeque<Weak<dyn FileOwner>>>,
-    /// Partitions that threads have taken from the queue to close their files. It changes under the queue's lock.
+    /// Number of partitions that threads have dequeued in order to close their files. Modified only under the queue's
+    /// lock.
     closing: AtomicUsize,
 }
 
 impl OpenFiles {
-    /// Room for `most` partitions, at least one.
+    /// Allows `soft_limit` partitions, but at least one, to keep files open.
     pub(super) fn new(most: usize) -> Self {
         let (partitions, closing) = Default::default();
         Self { most: most.max(1), hard_limit: usize::MAX.into(), partitions, closing }
     }
 
-    /// Sets how many partitions may keep files open while their syncs are due.
+    /// Sets how many partitions may keep files open while they have pending syncs.
     pub(crate) fn set_hard_limit(&self, limit: usize) {
         self.hard_limit.store(limit.max(self.most), Ordering::Relaxed);
     }
@@ -68,7 +69,7 @@ impl OpenFiles {
         self.keep(leaving, |partition| !partition.close_files());
     }
 
-    /// Closes the files of partitions without an append since the last call.
+    /// Closes the files of partitions that have had no append since the last call.
     pub(crate) fn close_idle(&self) {
         let mut open = self.partitions.lock();
         let all = Vec::from(std::mem::take(&mut *open));
@@ -83,7 +84,7 @@ impl OpenFiles {
         all.into_iter().for_each(|partition| partition.sync_if_old(now));
     }
 
-    // Puts the partitions for which `keeps` is true back at the front.
+    // Puts the partitions for which `stays_open` is true back at the front of the queue.
     fn keep(
         &self,
         partitions: Vec<Weak<dyn FileOwner>>,
@@ -180,7 +181,7 @@ mod tests {
         let folder = Folder::new("open-files").unwrap();
         let path = folder.path().display().to_string();
         let directory = Arc::new(Directory::start(0, path, Arc::default(), 4).unwrap());
-        // The flusher is closed, so that only this test syncs.
+        // Stop the flusher, so that only this test syncs.
         directory.close();
         for (index, durability) in [(0, Durability::Os), (1, Durability::Fsync)] {
             let partition = partition(&folder, &directory, index, durability);
@@ -203,7 +204,7 @@ mod tests {
         let path = folder.path().display().to_string();
         let directory = Arc::new(Directory::start(0, path, Arc::default(), 2).unwrap());
         directory.open_files().set_hard_limit(3);
-        // The flusher is closed, as if it could not keep up.
+        // Stop the flusher, to simulate one that cannot keep up.
         directory.close();
         let all: Vec<_> =
             (0..8).map(|index| partition(&folder, &directory, index, Durability::Fsync)).collect();
@@ -211,7 +212,7 @@ mod tests {
         assert_eq!(all.iter().filter(|it| it.with_log(|log| log.is_open()).unwrap()).count(), 3);
     }
 
-    /// Files whose sync is due. While it is synced, another thread adds the `next` one.
+    /// A file owner with a pending sync. During that sync it adds `next`, as another thread would.
     #[derive(Debug)]
     struct Unsynced {
         files: Arc<OpenFiles>,

@@ -1,8 +1,8 @@
-//! How a log directory lives with a full disk, or without file descriptors.
+//! Handles a full disk or file descriptor exhaustion in a log directory.
 //!
-//! Neither is a failure. While the disk is full, records are rejected before they reach it, so that the space which the
-//! [`Reserve`] releases is left for metadata and checkpoints. Partitions that have met a shortage are remembered as
-//! starved: housekeeping repeats their syncs, and lets other replicas lead meanwhile.
+//! Neither is a directory failure. While the disk is full, records are rejected before they are written, so that the
+//! space released by the [`Reserve`] remains available for metadata and checkpoints. Partitions that hit a shortage are
+//! tracked as starved: housekeeping retries their syncs and lets other replicas lead in the meantime.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,19 +16,19 @@ use ottla_sys::threads::Mutex;
 use super::Directory;
 use crate::partitions::PartitionId;
 
-/// The shortages of one log directory.
+/// The resource shortage state of one log directory.
 #[derive(Debug)]
 pub(super) struct Shortages<S> {
     /// Not set if the directory failed before it was opened.
     reserve: OnceLock<(Arc<Reserve<S>>, Arc<S>)>,
-    /// Whether it was logged that the disk is full.
+    /// Whether the disk-full error has been logged.
     full_logged: AtomicBool,
-    /// A call has found no file descriptor or no memory since the last check.
+    /// Whether a call has run out of file descriptors or memory since the last check.
     descriptors_suspect: AtomicBool,
-    /// The last check has confirmed that.
+    /// Whether the last check confirmed that file descriptors are exhausted.
     descriptors_exhausted: AtomicBool,
-    /// Whether an append may check for space. It does so once between two checks of housekeeping, because with an
-    /// exhausted quota the file system reports free space all the time.
+    /// Whether an append may probe for free space. Allowed only once between two housekeeping checks, because the file
+    /// system keeps reporting free space when a quota is exhausted.
     may_probe: AtomicBool,
     rejected: AtomicU64,
     starved: Mutex<BTreeSet<PartitionId>>,
@@ -48,11 +48,12 @@ impl<S> Default for Shortages<S> {
     }
 }
 
-/// So many files must open at once before descriptors count as available: a roll and a sync need a few.
+/// Number of files that must open simultaneously for descriptors to count as available: a segment roll and a sync need
+/// several.
 const PROBE_DESCRIPTORS: usize = 4;
 
 impl<S: Storage> Directory<S> {
-    /// Uses this reserve from now on.
+    /// Sets the directory's space reserve.
     pub(crate) fn set_reserve(&self, reserve: Arc<Reserve<S>>, storage: Arc<S>) {
         let _ = self.shortages.reserve.set((reserve, storage));
         self.log_space();
@@ -67,7 +68,7 @@ impl<S: Storage> Directory<S> {
         self.shortages.reserve.get().map(|(_, storage)| &**storage)
     }
 
-    /// The shortage that keeps the directory from taking records, if there is one.
+    /// The resource shortage that prevents appends to the directory, if any.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         let exhausted = self.shortages.descriptors_exhausted.load(Ordering::Acquire);
         let full = self.reserve().is_some_and(Reserve::is_full);
@@ -79,7 +80,7 @@ impl<S: Storage> Directory<S> {
         self.reserve().is_some_and(Reserve::is_low)
     }
 
-    /// Whether ordinary records may be written. Notices at once that space has been freed.
+    /// Whether records of regular topics may be written. Detects immediately when space has been freed.
     pub(crate) fn admits_records(&self) -> bool {
         let Some(reserve) = self.reserve().filter(|reserve| reserve.is_full()) else { return true };
         let may_probe = &self.shortages.may_probe;
@@ -94,7 +95,7 @@ impl<S: Storage> Directory<S> {
         !self.reserve().is_some_and(Reserve::is_scarce) || self.admits_records()
     }
 
-    /// Runs a write that is safe to repeat, with reserved space if the disk is full.
+    /// Runs an idempotent write, retrying it with reserved space if the disk is full.
     pub(crate) fn with_reserve<T, E: std::error::Error + 'static>(
         &self,
         priority: Priority,
@@ -106,7 +107,7 @@ impl<S: Storage> Directory<S> {
         }
     }
 
-    /// Records that a call has met a shortage.
+    /// Records that a call failed because of a resource shortage.
     pub(super) fn note_shortage(&self, shortage: Shortage) {
         if shortage != Shortage::Space {
             return self.shortages.descriptors_suspect.store(true, Ordering::Release);
@@ -130,23 +131,23 @@ impl<S: Storage> Directory<S> {
         self.shortages.rejected.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Appends that were rejected because of a shortage since the start.
+    /// Number of appends rejected since startup because of a shortage.
     pub(crate) fn rejected(&self) -> u64 {
         self.shortages.rejected.load(Ordering::Relaxed)
     }
 
-    /// Whether a partition has met a shortage that still lasts.
+    /// Whether a partition has hit a shortage that still persists.
     pub(crate) fn is_starved(&self, partition: PartitionId) -> bool {
         self.shortage().is_some() && self.shortages.starved.lock().contains(&partition)
             || self.has_full_link(partition)
     }
 
-    /// The partitions that have met a shortage.
+    /// The partitions that have hit a shortage.
     pub(crate) fn starved(&self) -> BTreeSet<PartitionId> {
         self.shortages.starved.lock().clone()
     }
 
-    /// As [`Directory::starved`]; they are forgotten if the shortage is over.
+    /// Like [`Directory::starved`], but also clears the set if the shortage is over.
     pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
         let full_links = self.full_links();
         let mut starved = self.shortages.starved.lock();
@@ -156,7 +157,7 @@ impl<S: Storage> Directory<S> {
         }
     }
 
-    /// Finds out whether shortages still last. Called every second.
+    /// Checks whether the shortages still persist. Called every second.
     pub(crate) fn check_shortages(&self) {
         self.shortages.may_probe.store(true, Ordering::Release);
         self.flusher.suspend_journal(!self.replenish());
@@ -175,7 +176,7 @@ impl<S: Storage> Directory<S> {
             ),
             (true, false) => tracing::info!(dir, "file descriptors are available again"),
             (false, false) if suspect => {
-                tracing::warn!(dir, "ran out of file descriptors for a moment");
+                tracing::warn!(dir, "briefly ran out of file descriptors");
             }
             _ => {}
         }
@@ -189,7 +190,7 @@ impl<S: Storage> Directory<S> {
         !opened.is_err_and(|error| Shortage::of(&error).is_some())
     }
 
-    /// Returns whether the disk has space.
+    /// Tries to replenish the reserve, and returns whether the disk has space.
     fn replenish(&self) -> bool {
         self.log_space();
         let has_space = self.reserve().map_or(Ok(true), Reserve::replenish);
@@ -197,7 +198,7 @@ impl<S: Storage> Directory<S> {
         has_space.inspect_err(|error| self.report(error)).unwrap_or(false)
     }
 
-    /// Logs when the disk has become full, or has space again.
+    /// Logs a line when the disk becomes full or has space again.
     fn log_space(&self) {
         let Some(reserve) = self.reserve() else { return };
         let (dir, full) = (&self.path, reserve.is_full());
@@ -209,7 +210,7 @@ impl<S: Storage> Directory<S> {
                 "the disk or its quota is full (No space left on device): records are rejected with a retriable error \
                  until space is freed; lower retention, delete records or topics, or enlarge the disk"
             ),
-            (true, false) => tracing::info!(dir, "the disk has space again: records are accepted"),
+            (true, false) => tracing::info!(dir, "the disk has space again: accepting records"),
             _ => {}
         }
     }

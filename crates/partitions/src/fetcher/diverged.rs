@@ -1,6 +1,6 @@
-//! Repairs a follower's log that is not a part of its leader's. After a change of leaders it may have records that were
-//! never committed: these are truncated. After a long absence the leader may have deleted the records that come next:
-//! the log starts over.
+//! Repairs a follower's log that is not contained in the leader's. After a leader change it may have records that were
+//! never committed, which are truncated. After a long absence the leader may have deleted the next records, in which
+//! case the log is fully truncated and restarts at the leader's log start offset.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use super::{Taken, Task, name_of};
 use crate::directories::{Cut, Cuts};
 use crate::partition::{FromLeader, Partition};
 
-/// Special timestamps of ListOffsets.
+/// Special ListOffsets timestamps.
 const LATEST: i64 = -1;
 const EARLIEST_LOCAL: i64 = -4;
 
 impl<S: Storage> Task<S> {
-    /// Cuts logs back to where their history parts from the leader's (KIP-101, KIP-279).
+    /// Truncates logs to the point where they diverge from the leader's (KIP-101, KIP-279).
     pub(super) async fn go_back(
         &mut self,
         parted: Vec<(Arc<Partition<S>>, Position, Option<EpochEnd>)>,
@@ -37,7 +37,8 @@ impl<S: Storage> Task<S> {
         self.cut(cuts).await;
     }
 
-    /// Starts logs over at the first fetched offset and appends the fetched records; see [`Taken::Begins`].
+    /// Fully truncates logs, restarts them at the first fetched offset and appends the fetched records; see
+    /// [`Taken::Begins`].
     pub(super) async fn begin_again(
         &mut self,
         begun: Vec<(Arc<Partition<S>>, Position, Offset, FromLeader)>,
@@ -56,11 +57,11 @@ impl<S: Storage> Task<S> {
         grown
     }
 
-    /// Asks the leader where its logs begin and end, and cuts the local logs to match.
+    /// Requests the leader's log start and end offsets, and truncates the local logs to match.
     pub(super) async fn find_range(&mut self, outside: Vec<(Arc<Partition<S>>, Position)>) {
         let mut cuts = Vec::new();
         for (partition, sent) in outside {
-            // The partition pauses first, so that two logs that never agree do not keep both brokers busy.
+            // Back off first, so that two logs that never converge do not keep both brokers busy.
             let key = (partition.topic_id(), partition.topic_partition().partition);
             let longest = self.node.config.load().replication.fetch_backoff;
             self.core.failed(key, self.node.clock.now(), longest);
@@ -68,7 +69,7 @@ impl<S: Storage> Task<S> {
                 Ok(cut) => cuts.push((partition, sent, cut)),
                 Err(error) => {
                     let partition = partition.topic_partition();
-                    tracing::warn!(%partition, leader = %self.leader, %error, "the leader's offsets are not known");
+                    tracing::warn!(%partition, leader = %self.leader, %error, "failed to list the leader's offsets");
                 }
             }
         }
@@ -128,7 +129,7 @@ impl<S: Storage> Task<S> {
         let keys: Vec<_> = cuts.iter().map(|(partition, ..)| partition.id()).collect();
         let directories = self.directories.clone();
         let failed = tokio::task::spawn_blocking(move || directories.cut(cuts)).await;
-        // Partitions whose logs have failed have no position, and are left out of the next Fetch.
+        // Partitions whose logs have failed have no position, and are omitted from the next Fetch.
         keys.into_iter().for_each(|key| self.core.moved(key));
         let longest = self.node.config.load().replication.fetch_backoff;
         match failed {
@@ -137,7 +138,7 @@ impl<S: Storage> Task<S> {
                     .iter()
                     .for_each(|it| self.core.failed(it.id(), self.node.clock.now(), longest));
             }
-            Err(error) => tracing::error!(%error, "logs could not be truncated"),
+            Err(error) => tracing::error!(%error, "failed to truncate logs"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics of fetchers: the rates of requests and bytes of each, the slowest of them, and how many are dead.
+//! Fetcher metrics: per-fetcher request and byte rates, the minimum fetch rate, and the number of dead fetchers.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::{Fetchers, Key, Source};
 
-/// Metrics of one fetcher. They exist only while it has something to fetch, as in Kafka.
+/// Metrics of one fetcher. As in Kafka, they are registered only while it has partitions to fetch.
 #[derive(Default)]
 pub(super) struct Figures(Mutex<Option<Shown>>);
 
@@ -21,7 +21,7 @@ struct Shown {
 }
 
 impl Figures {
-    /// Notes a request to a leader at this address.
+    /// Records a request to the leader at this address.
     pub(super) fn asked(&self, registry: &Registry, source: Source, leader: &HostPort) {
         let mut shown = self.0.lock();
         if shown.as_ref().is_none_or(|shown| shown.leader != *leader) {
@@ -41,14 +41,14 @@ impl Figures {
         }
     }
 
-    /// Notes records that were appended.
+    /// Records the number of bytes appended.
     pub(super) fn received(&self, bytes: usize) {
         if let Some(shown) = &*self.0.lock() {
             shown.bytes.mark(u64::try_from(bytes).unwrap_or_default());
         }
     }
 
-    /// Removes the metrics: there is nothing to fetch any more.
+    /// Unregisters the metrics, because there is nothing left to fetch.
     pub(super) fn forget(&self, registry: &Registry, source: Source) {
         if self.0.lock().take().is_some() {
             registry.remove("clientId", &thread_name(source));
@@ -62,25 +62,25 @@ impl Figures {
     }
 }
 
-/// The name of the thread that does this fetcher's work in Kafka; metrics carry it.
+/// The name of the equivalent fetcher thread in Kafka, used as a metric label.
 fn thread_name((leader, number): Source) -> String {
     format!("ReplicaFetcherThread-{number}-{leader}")
 }
 
 impl<S: Storage> Fetchers<S> {
-    /// Requests a second of the fetcher that sends the fewest; 0 without any.
+    /// The lowest request rate of any fetcher, per second; 0 if there are no fetchers.
     pub fn slowest_rate(&self, now: MonoTime) -> f64 {
         let state = self.state.lock();
         let rates = state.tasks.values().filter_map(|fetcher| fetcher.figures.rate(now));
         rates.reduce(f64::min).unwrap_or_default()
     }
 
-    /// Number of fetchers that ended without being stopped.
+    /// Number of fetchers that exited unexpectedly.
     pub fn dead(&self) -> usize {
         self.state.lock().tasks.values().filter(|fetcher| fetcher.task.is_finished()).count()
     }
 
-    /// The fetcher of a partition, by its name in metrics.
+    /// The name of a partition's fetcher, as used in metrics.
     pub fn follower_name(&self, key: Key) -> Option<String> {
         self.state.lock().sources.get(&key).copied().map(thread_name)
     }

@@ -1,5 +1,5 @@
-//! Threads that sync the files of several partitions at a time: of those that cannot use the journal, and of those
-//! whose records are in a full journal file, which can be reused afterwards.
+//! Threads that sync the files of several partitions concurrently: partitions that cannot use the journal, and
+//! partitions with records in a full journal file, which can then be reused.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -9,7 +9,7 @@ use ottla_sys::threads::{Condvar, Mutex, Thread};
 
 use super::SyncTarget;
 
-/// Syncs at a time: file systems merge some of them, and disks have queues.
+/// Number of concurrent syncs. File systems merge some of them, and disks have command queues.
 const THREADS: usize = 4;
 
 #[derive(Debug)]
@@ -20,15 +20,15 @@ struct Work<S: Storage> {
     closed: bool,
 }
 
-/// A full file of the journal that is to be reused, and the partitions with records in it.
+/// A full journal file that is being prepared for reuse, and the partitions with records in it.
 #[derive(Debug)]
 struct Settling<S: Storage> {
     journal: Arc<Journal<S>>,
     file: JournalFile,
     rest: Vec<Weak<dyn SyncTarget<S>>>,
-    /// Partitions that could not be synced, because of a shortage. They are tried again in the flusher's next round.
+    /// Partitions that failed to sync because of a resource shortage. They are retried in the flusher's next round.
     postponed: Vec<Weak<dyn SyncTarget<S>>>,
-    /// Syncs that are running.
+    /// Number of syncs in progress.
     running: usize,
 }
 
@@ -43,7 +43,7 @@ struct Shared<S: Storage> {
     news: Condvar,
 }
 
-/// The threads of one log directory, which are started when they are first needed.
+/// The sync threads of one log directory, started on first use.
 #[derive(Debug)]
 pub(super) struct Syncers<S: Storage> {
     name: String,
@@ -68,7 +68,7 @@ impl<S: Storage> Syncers<S> {
         self.shared.news.notify_one();
     }
 
-    /// Returns whether a journal file is being made reusable, and repeats the syncs that were postponed for it.
+    /// Returns whether a journal file is being settled, and retries its postponed syncs.
     pub(super) fn resume_settling(&mut self) -> bool {
         let mut work = self.shared.work.lock();
         let Some(settling) = &mut work.settling else { return false };
@@ -82,7 +82,7 @@ impl<S: Storage> Syncers<S> {
         true
     }
 
-    /// Syncs the partitions with records in a full journal file, then gives the file back to the journal.
+    /// Syncs the partitions with records in a full journal file, then releases the file to the journal.
     pub(super) fn settle(
         &mut self,
         journal: Arc<Journal<S>>,
@@ -96,7 +96,7 @@ impl<S: Storage> Syncers<S> {
         }
     }
 
-    /// Starts missing threads; false if there is none in the end.
+    /// Starts any missing threads. Returns false if no thread is running afterwards.
     pub(crate) fn start(&mut self) -> bool {
         while self.threads.len() < THREADS {
             let name = format!("sync-{}-{}", self.name, self.threads.len());
@@ -104,7 +104,7 @@ impl<S: Storage> Syncers<S> {
             match Thread::spawn(name, move || run(&shared)) {
                 Ok(thread) => self.threads.push(thread),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot start a sync thread");
+                    tracing::warn!(%error, "failed to spawn a sync thread");
                     break;
                 }
             }
@@ -112,7 +112,7 @@ impl<S: Storage> Syncers<S> {
         !self.threads.is_empty()
     }
 
-    /// Ends the threads after the syncs that clients may be waiting for.
+    /// Stops the threads after finishing the syncs that clients may be waiting for.
     pub(super) fn close(self) {
         self.shared.work.lock().closed = true;
         self.shared.news.notify_all();
@@ -152,9 +152,9 @@ impl<S: Storage> Shared<S> {
                     return Some(Task::Settle(partition));
                 }
                 if settling.running == 0 && settling.postponed.is_empty() {
-                    // Released under the lock, so that the flusher never finds the file full and not settling.
+                    // Release the file under the lock, so that the flusher never sees it as full but not being settled.
                     if let Err(error) = settling.journal.release(settling.file) {
-                        tracing::error!(%error, "a file of the journal cannot be reused");
+                        tracing::error!(%error, "failed to release a journal file for reuse");
                     }
                     work.settling = None;
                     continue;

@@ -1,4 +1,4 @@
-//! Appends of producers and coordinators to a partition that this broker leads.
+//! Appends by producers and coordinators to a partition that this broker leads.
 
 use std::sync::Arc;
 
@@ -16,19 +16,19 @@ use super::{Partition, State};
 use crate::error_code;
 use crate::refusal::Refusal;
 
-/// When a producer gets its answer.
+/// When a producer gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Never; there is no answer.
+    /// Never; there is no response.
     None,
     /// After the leader's write.
     Leader,
-    /// After every in-sync replica has the records.
+    /// After all in-sync replicas have the records.
     All,
 }
 
 impl Acks {
-    /// Reads 0, 1 and -1.
+    /// Parses the wire values 0, 1 and -1.
     pub fn from_wire(raw: i16) -> Option<Self> {
         match raw {
             0 => Some(Self::None),
@@ -39,25 +39,25 @@ impl Acks {
     }
 }
 
-/// A batch of a client for one partition.
+/// A client's batch for one partition.
 #[derive(Debug)]
 pub struct FromClient {
     /// The batch.
     pub records: Bytes,
     /// Version of the Produce request.
     pub version: i16,
-    /// What the producer waits for.
+    /// The producer's `acks` setting.
     pub acks: Acks,
     /// Whether the batch may start a transaction in this partition.
     pub admission: Admission,
 }
 
-/// A batch of a coordinator.
+/// A coordinator's batch.
 #[derive(Debug)]
 pub struct FromCoordinator {
     /// The batch.
     pub records: Bytes,
-    /// What kind of write it is for the log.
+    /// The origin of the write, which determines how the log validates it.
     pub origin: AppendOrigin,
     /// Whether the batch may start a transaction in this partition.
     pub admission: Admission,
@@ -70,15 +70,15 @@ pub struct Appended {
     pub base_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// Timestamp that the log set, or none.
+    /// The log append time, or the null timestamp if the log did not set one.
     pub log_append_time: Timestamp,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start_offset: Offset,
     /// Bytes written.
     pub(crate) bytes: usize,
     /// Whether the batch was a duplicate of an earlier one (idempotent retry).
     pub(crate) duplicate: bool,
-    /// The partition's count of truncations at that time.
+    /// The partition's truncation count at the time of the append.
     pub(super) truncations: u64,
 }
 
@@ -86,12 +86,13 @@ pub struct Appended {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Space {
     Free,
-    /// Also a part of the directory's reserve: consumers need committed offsets and transaction markers to go on.
+    /// Free space plus part of the directory's reserve: consumers need offset commits and transaction markers to make
+    /// progress.
     Reserved,
 }
 
 impl<S: Storage> Partition<S> {
-    /// Appends batches of clients, with one result for each; consecutive ones are written together.
+    /// Appends client batches and returns one result per batch. Consecutive batches are written together.
     ///
     /// The expensive checks (CRC, batch header) run before the lock is taken.
     pub fn append_from_client(
@@ -106,7 +107,7 @@ impl<S: Storage> Partition<S> {
                 .prepare(records, AppendOrigin::Client, now)
                 .map_err(|error| self.refusal(&error))?;
             if version < 7 && prepared.header().compression() == Ok(Compression::Zstd) {
-                let text = "zstd needs Produce version 7";
+                let text = "zstd requires Produce version 7 or later";
                 return Err(Refusal::with_text(ErrorCode::UnsupportedCompressionType, text));
             }
             Ok((prepared.admitted(admission), acks))
@@ -114,7 +115,7 @@ impl<S: Storage> Partition<S> {
         self.append(prepared.collect(), Space::Free, now)
     }
 
-    /// Checks whether the batch may be appended, or the transaction coordinator must be asked first; see
+    /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see
     /// [`PartitionLog::ask_transaction`](ottla_log::PartitionLog::ask_transaction).
     pub fn ask_transaction(
         &self,
@@ -131,7 +132,7 @@ impl<S: Storage> Partition<S> {
         asked.map_err(|error| error_code::append_refusal(&error))
     }
 
-    /// Appends a batch of a coordinator.
+    /// Appends a coordinator's batch.
     pub fn append_from_coordinator(
         self: &Arc<Self>,
         batch: FromCoordinator,
@@ -213,7 +214,7 @@ impl<S: Storage> Partition<S> {
         results
     }
 
-    /// Appends as the leader, unless the disk is known to be full; none if this broker does not lead.
+    /// Appends as the leader, unless the disk is known to be full. Returns `None` if this broker is not the leader.
     fn write(
         &self,
         replica: &mut Replica<S>,
@@ -250,7 +251,7 @@ impl<S: Storage> Partition<S> {
         Refusal::with_string(ErrorCode::NotEnoughReplicas, text)
     }
 
-    /// The refusal for a batch that failed its checks before the append.
+    /// The error for a batch that failed validation before the append.
     fn refusal(&self, error: &AppendError) -> Refusal {
         let mut refusal = error_code::append_refusal(error);
         if error_code::tells_log_start(error) {
@@ -260,7 +261,7 @@ impl<S: Storage> Partition<S> {
     }
 }
 
-/// Refuses the whole run with this code; batches that were refused before keep their own error.
+/// Rejects all batches with this code. Batches that were already rejected keep their own error.
 fn refuse_all<T>(run: Few<Result<T, Refusal>>, code: ErrorCode) -> Few<Result<Appended, Refusal>> {
     run.into_iter().map(|one| one.and_then(|_| Err(code.into()))).collect()
 }
@@ -277,7 +278,7 @@ fn appended(info: &AppendInfo, truncations: u64) -> Appended {
     }
 }
 
-/// Notifies followers of new records. `before` is the log's end before the append.
+/// Notifies followers of new records. `before` is the log end offset before the append.
 fn tell_followers<S: Storage>(state: &mut State<S>, before: Offset) {
     let State { replica, waiting, .. } = state;
     waiting.replicas.wake(|follower, asked| {

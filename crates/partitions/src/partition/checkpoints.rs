@@ -1,4 +1,4 @@
-//! What the checkpoints of a log directory, and the controller, are told about a partition's log.
+//! Describes a partition's log for the log directory's checkpoints and for the controller.
 
 use ottla_log::{Checkpoint, PartitionLog, Storage};
 use ottla_metadata::controller::ReplicaLog;
@@ -6,15 +6,17 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use super::Partition;
 
-/// Epochs in a report. Replicas that differ in more of the last ones are compared by their length alone.
+/// Number of leader epochs in a report. Replicas that differ in all of these latest epochs are compared by log length
+/// alone.
 const EPOCHS_REPORTED: usize = 4;
 
-/// The highest lines that the checkpoints may have for a log that is about to be truncated.
+/// Upper bounds on the checkpoint entries of a log that is about to be truncated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckpointLimits {
     end: Offset,
-    /// No crash leaves a log that ends earlier. It is the start of a segment, because `end` may be inside a batch. It is
-    /// not lower, because recovery takes the gaps that compaction has left after the recovery point for lost writes.
+    /// An offset that the log is guaranteed to reach after any crash. It is a segment's base offset, because `end` may
+    /// be inside a batch. It must not be lower, because recovery mistakes compaction gaps after the recovery point for
+    /// lost writes.
     certain_end: Offset,
 }
 
@@ -28,14 +30,14 @@ impl CheckpointLimits {
 }
 
 impl<S: Storage> Partition<S> {
-    /// The partition's line in a checkpoint; none if it needs none, or is deleted.
+    /// The partition's entry in a checkpoint. Returns `None` if it needs no entry or is deleted.
     pub(crate) fn checkpoint(&self, which: Checkpoint) -> Option<Offset> {
         let state = self.state.lock();
         let replica = state.replica.as_ref()?;
         let offset = match which {
             Checkpoint::RecoveryPoints => replica.log().recovery_point(),
             Checkpoint::LogStarts => replica.log().requested_start(),
-            // A follower that is catching up adopts it before its own sync.
+            // A follower that is catching up adopts the leader's high watermark before syncing.
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
             Checkpoint::CleanerOffsets => self.cleaned_to()?,
         };
@@ -43,9 +45,9 @@ impl<S: Storage> Partition<S> {
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
-    /// Announces a truncation to `to`, which `empties` the log or not: from now on no line of [`Partition::checkpoint`] is
-    /// above the returned limits. The caller must write the checkpoints before it truncates, or a crash could leave one
-    /// that describes the removed records.
+    /// Announces a truncation to `to`; `empties` means that it removes the entire log. From now on
+    /// [`Partition::checkpoint`] stays within the returned limits. The caller must write the checkpoints before
+    /// truncating, or a crash could leave a checkpoint that refers to the removed records.
     pub(crate) fn announce_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
@@ -61,8 +63,8 @@ impl<S: Storage> Partition<S> {
         limits
     }
 
-    /// Fills in a report for the controller; false if the log has failed, or may still grow because this replica is not
-    /// in the report's leader epoch yet.
+    /// Fills in a report for the controller. Returns false if the log has failed, or may still grow because this
+    /// replica has not reached the report's leader epoch yet.
     pub(crate) fn describe(&self, report: &mut ReplicaLog) -> bool {
         let state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
@@ -70,7 +72,7 @@ impl<S: Storage> Partition<S> {
         !replica.log().is_failed() && replica.role().epoch() == report.leader_epoch
     }
 
-    /// Ends what [`Partition::announce_truncation`] has begun, without a truncation.
+    /// Undoes [`Partition::announce_truncation`] without truncating.
     pub(crate) fn cancel_truncation(&self) {
         let mut state = self.state.lock();
         state.truncating_to = None;
@@ -80,11 +82,11 @@ impl<S: Storage> Partition<S> {
     }
 }
 
-/// Fills in where a log and its last epochs end.
+/// Fills in the end offsets of a log and of its latest leader epochs.
 pub(crate) fn describe_log<S: Storage>(log: &PartitionLog<S>, report: &mut ReplicaLog) {
     report.end = log.end_offset();
     let mut end = report.end;
-    // An epoch without records is left out: a restart may or may not remember it.
+    // Skip epochs without records, since they may or may not survive a restart.
     while report.epochs.len() < EPOCHS_REPORTED
         && let Some(epoch) = end.0.checked_sub(1).and_then(|last| log.epoch_at(Offset(last)))
     {

@@ -15,11 +15,11 @@ use super::Partition;
 pub(super) struct Cleaning {
     /// Offset up to which the log is compacted; [`NEVER`] before the first pass.
     cleaned_to: AtomicU64,
-    /// A thread is compacting it.
+    /// Whether a thread is compacting the partition.
     busy: AtomicBool,
-    /// Compaction failed, and is not tried again until the next start.
+    /// Whether compaction failed. It is not retried until the next restart.
     uncleanable: AtomicBool,
-    /// The log is being copied to another directory.
+    /// Whether compaction is paused because the log is being copied to another directory.
     paused: AtomicBool,
 }
 
@@ -32,7 +32,7 @@ impl Default for Cleaning {
     }
 }
 
-/// A partition that the current thread has reserved for compaction; marked as uncleanable if the thread panics.
+/// A partition that the current thread has claimed for compaction. It is marked as uncleanable if the thread panics.
 #[derive(Debug)]
 pub(crate) struct Claimed<S: Storage>(Arc<Partition<S>>);
 
@@ -80,7 +80,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Whether the disk is so full that a pass must not begin or go on.
+    /// Whether the disk is too full to start or continue a pass.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let directory = self.directory.load();
         directory.is_low_on_space() || directory.has_full_link(self.id())
@@ -94,20 +94,20 @@ impl<S: Storage> Partition<S> {
             && !self.is_uncleanable()
     }
 
-    /// Stops compaction for a move, as Kafka does. The copy would keep values that a pass removes here, and they would
-    /// be the newest ones again once their tombstones expire.
+    /// Pauses compaction during a move, as Kafka does. Otherwise the future log would keep values that a pass removes
+    /// here, and they would reappear once their tombstones expire.
     pub(crate) fn pause_compaction(&self) {
         let mut state = self.state.lock();
         self.cleaning.paused.store(true, Ordering::Release);
         state.log_mut().into_iter().for_each(|log| log.abort_compaction());
     }
 
-    /// Ends [`Partition::pause_compaction`].
+    /// Undoes [`Partition::pause_compaction`].
     pub(crate) fn resume_compaction(&self) {
         self.cleaning.paused.store(false, Ordering::Release);
     }
 
-    /// Reserves the partition for this thread, unless another one has.
+    /// Claims the partition for this thread, unless another thread has claimed it.
     pub(crate) fn claim_for_compaction(self: &Arc<Self>) -> Option<Claimed<S>> {
         let busy = self.cleaning.busy.swap(true, Ordering::AcqRel);
         (!busy).then(|| Claimed(self.clone()))
@@ -118,12 +118,12 @@ impl<S: Storage> Partition<S> {
         self.cleaning.uncleanable.load(Ordering::Acquire)
     }
 
-    /// Excludes the partition from compaction until the next start.
+    /// Excludes the partition from compaction until the next restart.
     pub(crate) fn set_uncleanable(&self) {
         self.cleaning.uncleanable.store(true, Ordering::Release);
     }
 
-    /// The part of the log that can be compacted now; none if the log is deleted or has failed.
+    /// The part of the log that can be compacted now. Returns `None` if the log is deleted or has failed.
     pub fn cleanable(self: &Arc<Self>, now: WallTime) -> Option<Result<Cleanable, LogError>> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
@@ -132,25 +132,25 @@ impl<S: Storage> Partition<S> {
         let cleanable = log.cleanable(self.cleaned_to(), high_watermark, now);
         drop(state);
         if sealed_unsynced {
-            // Only synced segments are compacted; the next check finds these.
+            // Only synced segments are compacted; the next scan will pick these up.
             self.request_flush(false);
         }
         if let Ok(Cleanable { restarts: true, first_dirty, .. }) = &cleanable {
             let (partition, cleaned_to) = (&self.topic_partition, self.cleaned_to());
             if !self.config.load().log.delete {
-                tracing::warn!(%partition, ?cleaned_to, %first_dirty, "compaction starts over");
+                tracing::warn!(%partition, ?cleaned_to, %first_dirty, "resetting the first dirty offset, because the checkpointed offset is invalid");
             }
             self.set_cleaned_to(*first_dirty);
         }
         Some(cleanable)
     }
 
-    /// `min.cleanable.dirty.ratio`: the dirty share of the log from which on it is compacted.
+    /// `min.cleanable.dirty.ratio`: the minimum dirty ratio at which the log is compacted.
     pub(crate) fn cleanable_ratio_min(&self) -> f64 {
         self.config.load().log.cleanable_ratio_min
     }
 
-    /// Starts a pass; none if there is nothing left to do.
+    /// Starts a pass. Returns `None` if there is nothing left to compact.
     pub(crate) fn prepare_compaction(
         self: &Arc<Self>,
         now: WallTime,
@@ -162,7 +162,7 @@ impl<S: Storage> Partition<S> {
         Ok(log.prepare_compaction(cleanable, now)?)
     }
 
-    /// Replaces segments by compacted ones; the old files are deleted after `file.delete.delay.ms`.
+    /// Replaces segments with their compacted versions. The old files are deleted after `file.delete.delay.ms`.
     pub(crate) fn complete_compaction(
         &self,
         cleaned: CleanedSegments<S>,
@@ -181,7 +181,7 @@ impl<S: Storage> Partition<S> {
         completed
     }
 
-    /// Reports a disk error of a compaction to the log directory.
+    /// Reports a disk error during compaction to the log directory.
     pub(crate) fn note_failed_compaction(&self, error: &std::io::Error) {
         self.directory.load().report_of(self, error);
     }

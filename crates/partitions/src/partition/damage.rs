@@ -1,4 +1,4 @@
-//! Giving up damaged records, which the leader still has, and rebuilding damaged indexes.
+//! Truncates corrupt records that the leader still has, and rebuilds corrupt indexes.
 
 use std::sync::atomic::Ordering;
 
@@ -9,11 +9,12 @@ use ottla_types::{MonoTime, Offset, WallTime};
 
 use super::{Partition, usable};
 
-/// A follower fetches this much at a time (`replica.fetch.max.bytes`), and refuses all of it if a part is damaged.
+/// A follower fetches this many bytes at a time (`replica.fetch.max.bytes`), and rejects them all if any part is
+/// corrupt.
 const LOOKED_AT: usize = 1 << 20;
 
 impl<S: Storage> Partition<S> {
-    /// The offset at which a follower is stuck, if this leader's log is damaged there.
+    /// The offset at which a follower is stuck, if this leader's log is corrupt there.
     pub(crate) fn damage_before_follower(&self, now: MonoTime) -> Option<Offset> {
         let mut state = self.state.lock();
         let replica = usable(&mut state.replica).ok()?;
@@ -29,12 +30,12 @@ impl<S: Storage> Partition<S> {
         damaged.then_some(at)
     }
 
-    /// Rebuilds indexes and leader epochs that a scrub has found to differ from the batches.
+    /// Rebuilds the indexes and leader epochs that a scrub found to be inconsistent with the batches.
     pub(crate) fn mend_derived(&self, seen: &Verified) {
         let partition = &self.topic_partition;
         match self.with_log(|log| log.mend_indexes(seen)) {
             None | Some(Ok(0) | Err(LogError::Failed)) => {}
-            Some(Ok(segments)) => tracing::info!(%partition, segments, "indexes were built anew"),
+            Some(Ok(segments)) => tracing::info!(%partition, segments, "rebuilt indexes"),
             Some(Err(error)) => self.note_failure(&mut self.state.lock(), &error),
         }
         if seen.has_wrong_epochs() {
@@ -42,7 +43,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Rebuilds the start offsets of the leader epochs from the batches.
+    /// Rebuilds the leader epoch cache from the batches.
     pub(crate) fn recount_epochs(&self) {
         let mut state = self.state.lock();
         let Ok(replica) = usable(&mut state.replica) else { return };
@@ -51,17 +52,17 @@ impl<S: Storage> Partition<S> {
         let partition = &self.topic_partition;
         match recounted {
             Ok(()) => {
-                tracing::warn!(%partition, "the leader epochs were wrong and are found out anew")
+                tracing::warn!(%partition, "the leader epoch cache was wrong; rebuilt it from the log")
             }
             Err(error) => {
-                tracing::error!(%partition, %error, "the leader epochs cannot be found out anew");
+                tracing::error!(%partition, %error, "failed to rebuild the leader epoch cache");
                 self.note_failure(&mut self.state.lock(), &error);
             }
         }
     }
 
-    /// Truncates a follower's log before the segment that begins at `from`; the follower fetches the rest again. Returns
-    /// whether it has. The truncation must have been announced.
+    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. Returns
+    /// whether it succeeded. The truncation must have been announced.
     pub(crate) fn give_up_from(&self, from: Offset, now: WallTime) -> bool {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);
@@ -77,7 +78,7 @@ impl<S: Storage> Partition<S> {
         self.lower_cleaned_to(end);
         state.waiting.shortened_to(end);
         let partition = &self.topic_partition;
-        tracing::warn!(%partition, %end, %before, "damaged records are given up and fetched anew");
+        tracing::warn!(%partition, %end, %before, "truncated corrupt records; re-replicating from the leader");
         true
     }
 }

@@ -1,4 +1,5 @@
-//! Errors of a partition's log: failures of the disk, shortages, and the recovery of a log that a shortage has failed.
+//! Handles errors of a partition's log: disk failures, resource shortages, and recovery after a shortage has failed the
+//! log.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,7 @@ use super::{Files, Partition, State};
 use crate::error_code;
 
 impl<S: Storage> Partition<S> {
-    /// Takes the log out of service, because its directory has failed.
+    /// Takes the log offline, because its directory has failed.
     pub(crate) fn fail(&self) {
         let mut state = self.state.lock();
         if let Some(log) = state.log_mut() {
@@ -20,7 +21,7 @@ impl<S: Storage> Partition<S> {
         state.waiting.abandon();
     }
 
-    /// Whether a shortage has failed the log, so that [`Partition::recover`] can put it back into service.
+    /// Whether the log failed because of a resource shortage, so that [`Partition::recover`] can bring it back online.
     pub(crate) fn needs_recovery(&self) -> bool {
         self.state.lock().needs_recovery
     }
@@ -30,19 +31,19 @@ impl<S: Storage> Partition<S> {
         self.look(|replica| replica.log().is_failed()).unwrap_or(false)
     }
 
-    /// Handles the error of a change that was made with [`Partition::with_log`].
+    /// Handles an error from a modification made through [`Partition::with_log`].
     pub(crate) fn report_failure(&self, error: &LogError) {
         self.note_failure(&mut self.state.lock(), error);
     }
 
-    /// Handles a failed change of the log.
+    /// Handles a failed log modification.
     pub(super) fn note_failure(&self, state: &mut State<S>, error: &LogError) {
         if let LogError::Disk(source) = error {
             self.note_disk_error(state, source);
         }
     }
 
-    /// Reports the error of a write to the log directory. Requests that wait get an error if the log has failed.
+    /// Reports a write error to the log directory. If the log has failed, waiting requests complete with an error.
     pub(super) fn note_disk_error(&self, state: &mut State<S>, error: &io::Error) {
         let (partition, directory) = (&self.topic_partition, self.directory.load());
         let failed = state.log().is_some_and(|log| log.is_failed());
@@ -50,7 +51,7 @@ impl<S: Storage> Partition<S> {
             (None, _) => tracing::error!(%partition, %error, "the log failed"),
             (Some(shortage), true) => {
                 state.needs_recovery = true;
-                tracing::error!(%partition, %error, "out of {shortage} while changing the log; it is offline until it is recovered");
+                tracing::error!(%partition, %error, "out of {shortage} while modifying the log; it is offline until it is recovered");
             }
             (Some(_), false) => {}
         }
@@ -81,7 +82,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Whether the disk has space for records; those of internal topics may use the reserve.
+    /// Whether the disk has space for records. Internal topics may use the reserve.
     pub(super) fn admits_records(&self, is_internal: bool) -> bool {
         let directory = self.directory.load();
         !directory.has_full_link(self.id())
@@ -92,12 +93,12 @@ impl<S: Storage> Partition<S> {
             }
     }
 
-    /// The error for records that are not offered to a full disk.
+    /// The error for an append that is not attempted because the disk is full.
     pub(super) fn disk_full(at: Offset) -> AppendError {
         AppendError::NoSpace { at, source: io::ErrorKind::StorageFull.into() }
     }
 
-    /// Releases reserved space for a write that has found the disk full; returns whether to try again.
+    /// Releases reserved space for a write that failed on a full disk. Returns whether to retry.
     pub(super) fn release_for(
         &self,
         error: &(dyn std::error::Error + 'static),
@@ -110,15 +111,15 @@ impl<S: Storage> Partition<S> {
             && directory.reserve().is_some_and(|it| it.release(priority, attempt))
     }
 
-    /// Recovers a log that a shortage has left half changed; returns whether it has. The log directory must not have
-    /// failed, and the partition must not be deleted meanwhile.
+    /// Recovers a log that a resource shortage left partially modified, and returns whether it succeeded. Returns false
+    /// if the log directory fails or the partition is deleted in the meantime.
     pub(crate) fn recover(&self, now: WallTime) -> Result<bool, OpenError> {
         let directory = self.directory.load_full();
         let recover = || {
             let prepared = self.with_log(|log| log.is_failed().then(|| log.prepare_recovery(now)));
             let Some(unrecovered) = prepared.flatten().transpose()? else { return Ok(None) };
             let (mut log, _) = unrecovered.recover()?;
-            // A follower's next fetch says that all its records are durable.
+            // A follower's next fetch implies that all its records are durable.
             log.flush().map_err(|error| OpenError::Disk {
                 path: log.dir().to_owned(),
                 source: match error {
@@ -137,7 +138,7 @@ impl<S: Storage> Partition<S> {
         else {
             return Ok(false);
         };
-        // Its failure may have been handled while this log was not in place.
+        // The directory's failure may have been handled before the recovered log was installed.
         if directory.is_failed() {
             return Ok(false);
         }

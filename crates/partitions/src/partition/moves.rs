@@ -1,4 +1,4 @@
-//! The end of a partition's move to another log directory (KIP-113).
+//! The final step of moving a partition to another log directory (KIP-113).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use super::{Partition, State};
 use crate::directory::Directory;
 
 impl<S: Storage> Partition<S> {
-    /// Replaces the log by its copy in another directory. The lock is held while the last records are copied and
-    /// synced, which blocks appends and reads once for each move. Returns the path of the old directory, which is to be
-    /// removed.
+    /// Replaces the log with its future log in another directory. The lock is held while the last records are copied
+    /// and synced, which blocks appends and reads once per move. Returns the path of the old directory, which the
+    /// caller must remove.
     pub(crate) fn relocate(
         &self,
         relocation: Relocation<S>,

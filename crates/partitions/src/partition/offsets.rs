@@ -1,4 +1,4 @@
-//! Offset queries: search by timestamp, end of an epoch, deletion of records.
+//! Offset operations: lookup by timestamp, end offset of a leader epoch, and record deletion.
 
 use ottla_log::{ProducerView, Storage};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
@@ -9,34 +9,34 @@ use crate::error_code;
 /// Epoch and end offset to which a reader with a diverging log must truncate.
 pub(crate) type Diverging = (Option<LeaderEpoch>, Option<Offset>);
 
-/// The position to look for.
+/// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seek {
     /// First record at or after this time, in milliseconds.
     Timestamp(i64),
-    /// The end of what the reader may see.
+    /// The end of the range visible to the reader.
     Latest,
     /// The log start offset.
     Earliest,
     /// The record with the largest timestamp.
     MaxTimestamp,
-    /// A position that exists only with tiered storage.
+    /// An offset that exists only with tiered storage.
     Nowhere,
 }
 
-/// Result of a search.
+/// Result of an offset lookup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// Timestamp of the record, or none.
+    /// The record's timestamp, or the null timestamp.
     pub timestamp: Timestamp,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Option<Offset>,
-    /// Its epoch.
+    /// The record's leader epoch.
     pub epoch: Option<LeaderEpoch>,
 }
 
 impl<S: Storage> Partition<S> {
-    /// Finds a position within what the reader may see.
+    /// Looks up an offset within the range visible to the reader.
     pub fn seek(
         &self,
         seek: Seek,
@@ -73,7 +73,7 @@ impl<S: Storage> Partition<S> {
         }))
     }
 
-    /// The largest epoch up to `asked` and its end offset, if there is one.
+    /// The largest leader epoch at or below `requested`, and its end offset, if there is one.
     pub fn end_of_epoch(
         &self,
         asked: i32,
@@ -85,8 +85,8 @@ impl<S: Storage> Partition<S> {
         Ok(end.map(|known| (known.epoch, known.end)))
     }
 
-    /// Where the records end that [`Partition::delete_records`] would delete if all were committed. None if this broker
-    /// does not lead, or the offset is out of range.
+    /// The offset below which [`Partition::delete_records`] would delete if all records were committed. Returns `None`
+    /// if this broker is not the leader or the offset is out of range.
     pub fn end_of_deletion(&self, offset: i64) -> Option<Offset> {
         let end = self.look(|replica| replica.leader().map(|_| replica.log().end_offset()))??;
         if offset == -1 { Some(end) } else { Offset::from_wire(offset).filter(|it| *it <= end) }
@@ -115,7 +115,7 @@ impl<S: Storage> Partition<S> {
         Ok(start)
     }
 
-    /// Lowest log start offset of the live replicas, or the error if this broker does not lead.
+    /// The lowest log start offset among the live replicas. Fails if this broker is not the leader.
     pub fn low_watermark(&self, is_alive: impl Fn(NodeId) -> bool) -> Result<Offset, ErrorCode> {
         let mut state = self.state.lock();
         let replica = leading(&mut state.replica, ANY_EPOCH)?;
@@ -123,12 +123,12 @@ impl<S: Storage> Partition<S> {
         Ok(leader.low_watermark(replica.log().log_start_offset(), is_alive))
     }
 
-    /// Makes waiting fetches read again, even without a change.
+    /// Wakes waiting fetches so that they read again, even if nothing has changed.
     pub fn wake_readers(&self) {
         self.state.lock().waiting.changed();
     }
 
-    /// The idempotent producers that the partition remembers.
+    /// The partition's active idempotent producers.
     pub fn producers(&self) -> Vec<ProducerView> {
         self.look(|replica| replica.log().describe_producers()).unwrap_or_default()
     }

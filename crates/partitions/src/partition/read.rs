@@ -1,4 +1,4 @@
-//! Reads from a partition: up to which offset a reader may see, and the result.
+//! Reads from a partition, bounded by the reader's isolation level.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use super::offsets::Diverging;
 use super::{Partition, State, check_epoch, leading, usable};
 use crate::purgatory::Waiting;
 
-/// Up to where a reader may see.
+/// The upper bound of the offsets that are visible to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// Up to the last stable offset (`read_committed`).
     LastStable,
     /// Up to the high watermark (`read_uncommitted`).
     HighWatermark,
-    /// Up to the log's end, for replicas.
+    /// Up to the log end offset, for replicas.
     End,
 }
 
 impl Reach {
-    /// For a consumer with this isolation level.
+    /// The bound for a consumer with this isolation level.
     pub fn of_consumer(isolation_level: i8) -> Self {
         if isolation_level == 1 { Self::LastStable } else { Self::HighWatermark }
     }
 
-    /// The first offset that the reader may not see.
+    /// The first offset that is not visible to the reader.
     pub(super) fn end<S: Storage>(self, replica: &mut Replica<S>) -> Offset {
         match self {
             Self::LastStable => replica.last_stable_offset(),
@@ -42,21 +42,21 @@ impl Reach {
 /// Parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadSpec {
-    /// First offset wanted, as in the request.
+    /// The fetch offset, as in the request.
     pub offset: i64,
     /// Maximum number of bytes.
     pub max_bytes: usize,
     /// Whether the first batch is returned even if it is larger than `max_bytes`.
     pub at_least_one: bool,
-    /// Up to where the reader may see.
+    /// Upper bound of the offsets visible to the reader.
     pub reach: Reach,
-    /// Leader epoch that the reader knows, or -1.
+    /// The reader's current leader epoch, or -1.
     pub current_leader_epoch: i32,
-    /// Epoch of the last record that the reader has, or -1.
+    /// Epoch of the reader's last record, or -1.
     pub last_fetched_epoch: i32,
     /// The reader.
     pub reader: Reader,
-    /// Whether records that are not in the page cache are left out; see [`ReadOutcome::on_disk`].
+    /// Whether to omit records that are not in the page cache; see [`ReadOutcome::on_disk`].
     pub avoids_disk: bool,
 }
 
@@ -68,7 +68,8 @@ pub enum Reader {
         /// Whether it may read from a follower (KIP-392).
         anywhere: bool,
     },
-    /// A follower, with the position that its fetch reports. There is none when the same request is read again.
+    /// A follower, with the position that its fetch reports. The position is `None` when the same request is read
+    /// again.
     Replica(NodeId, Option<(Fetched, MonoTime)>),
 }
 
@@ -81,32 +82,33 @@ pub struct ReadOutcome {
     pub high_watermark: Offset,
     /// Last stable offset.
     pub last_stable: Offset,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
     /// Set if the reader's log diverges: the epoch and end offset to truncate to.
     pub diverging: Option<Diverging>,
     /// The batches.
     pub records: RecordData,
-    /// Instead of batches: what the disk must read first.
+    /// Set instead of `records`: the file range that must first be loaded from disk.
     pub on_disk: Option<FileRange>,
-    /// No more of this partition fits into this answer: a limit was reached, or the segment ends.
+    /// Whether no more of this partition fits in this response, because a limit or the end of the segment was reached.
     pub full: bool,
     /// Aborted transactions among the batches, for `read_committed` readers.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// Preferred read replica for the consumer.
     pub read_from: Option<NodeId>,
-    /// The follower's replication quota applies.
+    /// Whether the follower is subject to the replication quota.
     pub throttled: bool,
-    /// The follower is a new replica in a reassignment.
+    /// Whether the follower is being added by a reassignment.
     pub moves: bool,
-    /// The follower has caught up: the controller must be asked to add it to the ISR.
+    /// Whether the follower has caught up, so that an ISR expansion must be requested from the controller.
     pub isr_changes: bool,
-    /// The follower has all records and is in sync: it need not read the partition again before a change.
+    /// Whether the follower is in sync and has all records, so that it need not read the partition again until it
+    /// changes.
     pub settled: bool,
 }
 
 impl ReadOutcome {
-    /// Bytes of the batches.
+    /// Size of the batches in bytes.
     pub fn bytes(&self) -> usize {
         self.records.len()
     }
@@ -115,7 +117,7 @@ impl ReadOutcome {
 impl<S: Storage> Partition<S> {
     /// Reads batches for a client.
     ///
-    /// A short read comes in one of the `buffers`, a longer one as a range of the file.
+    /// A small read is copied into one of the `buffers`; a larger one is returned as a file range.
     pub fn read(
         &self,
         spec: &ReadSpec,
@@ -173,13 +175,13 @@ impl<S: Storage> Partition<S> {
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
-            // The change of the ISR is announced only once, so the error is left to the follower's next fetch.
+            // The ISR change is signalled only once, so leave the error to the follower's next fetch.
             read.or_else(|code| if isr_changes { Ok(()) } else { Err(code) })?;
         }
         Ok(outcome)
     }
 
-    /// Reads the batches of this range, as many as fit, into the result.
+    /// Reads as many batches of this range as fit into `outcome`.
     fn read_records(
         &self,
         log: &mut PartitionLog<S>,
@@ -207,7 +209,7 @@ impl<S: Storage> Partition<S> {
                 *aborted = log
                     .aborted_between(offset, slice.next_offset)
                     .map_err(|error| self.note_failed_read(&error))?;
-                // Some clients walk through this list and the batches in parallel, and expect it to be sorted.
+                // Some clients iterate over this list and the batches in parallel, and expect it to be sorted.
                 aborted.sort_by_key(|one| one.first_offset);
             }
             outcome.records = match part {
@@ -218,8 +220,7 @@ impl<S: Storage> Partition<S> {
         Ok(())
     }
 
-    /// Records a follower's fetch from an offset within the log; true if the controller must be asked to change the
-    /// ISR.
+    /// Records a follower's fetch at an offset within the log. Returns true if an ISR change must be requested.
     fn hear_replica(
         &self,
         replica: &mut Replica<S>,
@@ -228,7 +229,7 @@ impl<S: Storage> Partition<S> {
         now: MonoTime,
     ) -> Result<bool, ErrorCode> {
         let changes = replica.fetched(fetched, now).map_err(|_| match has_epoch {
-            // The follower knows newer metadata than this broker, which will get it in a moment; the follower retries.
+            // The follower has newer metadata, which this broker will receive shortly; the follower retries.
             true => ErrorCode::UnknownLeaderEpoch,
             false => ErrorCode::NotLeaderOrFollower,
         })?;

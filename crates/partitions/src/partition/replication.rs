@@ -1,7 +1,7 @@
-//! Replication of a partition: leading, following, and the high watermark.
+//! Partition replication: the leader and follower roles, and the high watermark.
 //!
-//! Crate `replica` decides and changes the log; this file wakes the requests that wait for that. It talks to no other
-//! broker: the drivers `fetcher` and `alter_partition` do.
+//! The `replica` crate makes the decisions and modifies the log; this file wakes the requests that are waiting for the
+//! results. Communication with other brokers is left to `fetcher` and `alter_partition`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,7 @@ use crate::purgatory::{Wait, Waiting};
 use crate::throttles::End;
 
 impl<S: Storage> Partition<S> {
-    /// Applies a newer state of the partition from the metadata; true if the controller must be asked to change the
-    /// ISR.
+    /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
     pub(crate) fn set_replication(&self, new: &Replication, now: MonoTime) -> bool {
         let mut state = self.state.lock();
         let State { replica: Some(replica), waiting, .. } = &mut *state else { return false };
@@ -32,7 +31,7 @@ impl<S: Storage> Partition<S> {
         match turn {
             Turn::LeadsOn => {}
             Turn::Leads => waiting.changed(),
-            // The running sync still commits the last records, and their producers get a regular answer.
+            // The sync in progress still commits the last records, so their producers get a normal response.
             Turn::Follows { .. } if replica.may_commit() => {
                 waiting.changed();
                 drop(state);
@@ -43,7 +42,7 @@ impl<S: Storage> Partition<S> {
         changes.isr_wanted
     }
 
-    /// Names the followers that cannot write, which this leader must keep out of the ISR.
+    /// Sets the followers that cannot write, which this leader must keep out of the ISR.
     pub(crate) fn set_starved_followers(&self, followers: Box<[NodeId]>) {
         let mut state = self.state.lock();
         let State { replica: Some(replica), waiting, starved_followers, .. } = &mut *state else {
@@ -55,8 +54,8 @@ impl<S: Storage> Partition<S> {
         *starved_followers = followers;
     }
 
-    /// Changes the replica and wakes the requests that wait for that; true if the controller must be asked to change
-    /// the ISR.
+    /// Applies `change` to the replica and wakes the affected requests. Returns true if an ISR change must be
+    /// requested.
     fn change(&self, change: impl FnOnce(&mut Replica<S>, &mut Waiting) -> Changes) -> bool {
         let mut state = self.state.lock();
         let State { replica: Some(replica), waiting, .. } = &mut *state else { return false };
@@ -65,7 +64,7 @@ impl<S: Storage> Partition<S> {
         changes.isr_wanted
     }
 
-    /// Whether the replication quota of this end applies to this broker's replica.
+    /// Whether the replication quota for this side (leader or follower) applies to this broker's replica.
     pub fn is_throttled(&self, end: End, own: NodeId) -> bool {
         let config = self.config.load();
         let replicas = match end {
@@ -75,19 +74,20 @@ impl<S: Storage> Partition<S> {
         replicas.contains(self.topic_partition.partition, own)
     }
 
-    /// Whether a broker's replica is on its way there.
+    /// Whether a reassignment is adding a replica on `node`.
     pub fn is_joining(&self, image: &ClusterImage, node: NodeId) -> bool {
         let topic = image.topic_by_id(self.topic_id);
         let state = topic.and_then(|topic| topic.partitions.get(&self.topic_partition.partition));
         state.is_some_and(|state| state.adding.contains(&node))
     }
 
-    /// Whether a follower may be throttled: one that is in sync never is, because it would drop out of the ISR.
+    /// Whether a follower may be throttled. An in-sync follower never is, because it would drop out of the ISR.
     pub fn may_hold_up(&self, follower: NodeId) -> bool {
         self.look(|replica| replica.role().may_hold_up(follower)).unwrap_or_default()
     }
 
-    /// The follower that a consumer should read from: in sync, accepted by `near`, and with the most records.
+    /// The preferred read replica for a consumer: the in-sync follower with the most records among those that `is_near`
+    /// accepts.
     pub fn preferred_reader(
         &self,
         offset: Offset,
@@ -99,17 +99,17 @@ impl<S: Storage> Partition<S> {
         })?
     }
 
-    /// How long the slowest follower has been behind, if this broker leads.
+    /// How long the slowest follower has been lagging, if this broker is the leader.
     pub fn replica_lag(&self, now: MonoTime) -> Option<Duration> {
         self.look(|replica| Some(replica.leader()?.lag_time(replica.log().end_offset(), now)))?
     }
 
-    /// Checks for followers that have fallen behind; true if the controller must be asked to change the ISR.
+    /// Checks for lagging followers. Returns true if an ISR change must be requested.
     pub(crate) fn check_followers(&self, now: MonoTime) -> bool {
         self.change(|replica, _| replica.check_followers(now))
     }
 
-    /// Takes a broker into account that was fenced or unregistered, or shuts down.
+    /// Handles a broker that was fenced or unregistered, or is shutting down.
     pub(crate) fn broker_left(&self, node: NodeId) {
         self.change(|replica, waiting| {
             waiting.replicas.mark();
@@ -117,12 +117,12 @@ impl<S: Storage> Partition<S> {
         });
     }
 
-    /// The change of the ISR that the controller must be asked for.
+    /// The ISR change to request from the controller, if any.
     pub fn isr_request(&self) -> Option<IsrRequest> {
         self.look(Replica::isr_request)?
     }
 
-    /// Applies the controller's answer to a change of the ISR; true if another change must be asked for.
+    /// Applies the controller's response to an ISR change. Returns true if another change must be requested.
     pub fn isr_answered(&self, request: &IsrRequest, answer: IsrAnswer) -> bool {
         self.change(|replica, waiting| {
             waiting.replicas.mark();
@@ -130,18 +130,18 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    /// Leader and leader epoch, unless this broker leads.
+    /// The leader and leader epoch, unless this broker is the leader.
     pub(crate) fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
         self.look(|replica| replica.role().leader_elsewhere())?
     }
 
-    /// The fetch position of this broker as a follower of `leader`; none if it does not follow it.
+    /// This replica's fetch position, or `None` if it is not following `leader`.
     pub fn position(&self, leader: NodeId) -> Option<Position> {
         self.look(|replica| replica.position(leader))?
     }
 
-    /// Appends the leader's records; returns whether the log has grown. On a full disk the records are rejected, but
-    /// the leader's log start offset is applied, because that is what frees space.
+    /// Appends records fetched from the leader, and returns whether the log has grown. On a full disk the records are
+    /// rejected, but the leader's log start offset is still applied, because that frees space.
     pub fn append_from_leader(
         self: &Arc<Self>,
         sent: &Position,
@@ -183,7 +183,7 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    /// Wakes `wait` once everything up to the log's end is as durable as `ottla.durability` demands; false if it
+    /// Wakes `wait` once the log is durable up to its end offset, as defined by `ottla.durability`. Returns false if it
     /// already is.
     pub fn wake_when_durable(self: &Arc<Self>, wait: &Arc<Wait>) -> bool {
         let mut state = self.state.lock();
@@ -198,12 +198,12 @@ impl<S: Storage> Partition<S> {
         true
     }
 
-    /// The offset to truncate to before this follower fetches on, after its leader has reported that the logs diverge.
+    /// The offset that this follower must truncate to after its leader has reported a diverging epoch.
     pub fn truncation_point(&self, leaders: EpochEnd) -> Option<Offset> {
         self.look(|replica| replica.truncation_point(leaders))
     }
 
-    /// Truncates a follower's log to `to`; if that is before its start, the log is emptied.
+    /// Truncates a follower's log to `to`. If that is below the log start offset, the log is emptied.
     pub(crate) fn truncate(
         &self,
         sent: &Position,
@@ -213,7 +213,7 @@ impl<S: Storage> Partition<S> {
         self.cut(|replica| replica.truncate(sent, to, now))
     }
 
-    /// Empties a follower's log, which then continues at `start`.
+    /// Fully truncates a follower's log and restarts it at `start`.
     pub(crate) fn start_over(
         &self,
         sent: &Position,
@@ -235,21 +235,21 @@ impl<S: Storage> Partition<S> {
             Ok(truncated) => truncated,
             Err(CutError::Moved) => return Err(FollowError::Moved),
             Err(CutError::Log(error)) => {
-                // The next attempt may need it for an empty segment, before it frees the others.
+                // The next attempt may need reserved space to create an empty segment before it frees the others.
                 self.release_for(&error, Priority::Housekeeping, 0);
                 self.note_failure(&mut state, &error);
                 return Err(FollowError::Failed);
             }
         };
         self.lower_cleaned_to(end);
-        // The fetcher for an earlier leader may wait for records that are gone now.
+        // The fetcher for a previous leader may be waiting for records that no longer exist.
         waiting.shortened_to(end);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         let partition = &self.topic_partition;
         if removed && lost > 0 {
-            tracing::warn!(%partition, %end, %before, lost, "committed records are given up: the leader was elected uncleanly");
+            tracing::warn!(%partition, %end, %before, lost, "truncated committed records after an unclean leader election");
         } else if removed {
-            tracing::info!(%partition, %end, %before, "records that were not committed are given up");
+            tracing::info!(%partition, %end, %before, "truncated uncommitted records");
         }
         Ok(())
     }
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!((now.log_start, now.offset), (Offset(2), Offset(4)));
         assert_eq!(partition.high_watermark(), Offset(4));
 
-        // The next leader has deleted all of these records, and no longer knows their epochs.
+        // The next leader has deleted all of these records and no longer has their epochs.
         let mut follows = single(true);
         follows.leader = Some(NodeId(1));
         follows.assignment.leader_epoch = LeaderEpoch(1);

@@ -1,4 +1,4 @@
-//! Reads for a queue, which asks for a range of offsets and not for a number of bytes.
+//! Reads for a share-partition, which requests a range of offsets rather than a number of bytes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,30 +11,30 @@ use ottla_types::{ErrorCode, Offset};
 
 use super::{ANY_EPOCH, Partition, Reach, leading};
 
-/// Whole batches that hold a range of offsets, or its first part.
+/// Complete batches that cover an offset range, or a prefix of it.
 #[derive(Clone, Debug, Default)]
 pub struct Stretch {
-    /// First offset of the log; nothing is read if the range begins before it.
+    /// The log start offset. Nothing is read if the range starts below it.
     pub log_start: Offset,
-    /// Up to here all offsets of the range are among the records, or absent.
+    /// Every offset of the range below this one is either in `records` or in `absent`.
     pub end: Offset,
     /// The batches.
     pub records: RecordData,
-    /// Offsets that must not be delivered: compaction has removed them, or their transaction was aborted.
+    /// Offsets that must not be delivered, because they were compacted away or belong to an aborted transaction.
     pub absent: Vec<Range<Offset>>,
 }
 
 impl<S: Storage> Partition<S> {
-    /// What the disk must read before a reader at this offset can be served from the page cache.
+    /// The file range that must be loaded before a read at this offset can be served from the page cache.
     pub fn on_disk(&self, offset: Offset, max_bytes: usize) -> Option<FileRange> {
         let mut state = self.state.lock();
         let log = leading(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
-        // The read itself meets the error again, and reports it.
+        // On an error, the read itself will hit the same error and report it.
         let far = log.far_range(offset, max_bytes).ok()??;
         (!ottla_sys::is_resident(&far.file, far.position, far.len)).then_some(far)
     }
 
-    /// Committed batches from this offset on, in memory: at least one, and otherwise at most `max_bytes`.
+    /// Reads committed batches from this offset into memory, up to `max_bytes` but at least one batch.
     pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let mut state = self.state.lock();
         let replica = leading(&mut state.replica, ANY_EPOCH)?;
@@ -45,8 +45,8 @@ impl<S: Storage> Partition<S> {
         log.read_bytes(from, max_bytes, upper).map_err(|error| self.note_failed_read(&error))
     }
 
-    /// Reads the batches that hold these offsets, as far as the reader may see; at least one, and otherwise at most
-    /// `max_bytes`.
+    /// Reads the batches that contain these offsets and are visible to the reader, up to `max_bytes` but at least one
+    /// batch.
     pub fn read_stretch(
         &self,
         wanted: Range<Offset>,
@@ -102,7 +102,7 @@ fn read<S: Storage>(
     if aborted.is_empty() {
         return Ok(());
     }
-    // Members know nothing of transactions, so the headers must be looked at here.
+    // Share consumers are unaware of transactions, so the batch headers must be inspected here.
     let bytes = log.read_bytes(from, slice.len, bound)?;
     for batch in Batches::new(bytes.clone()).flatten() {
         let header = batch.header();

@@ -1,4 +1,4 @@
-//! Making a partition's records durable: by a sync of its files, or through the journal of its log directory.
+//! Makes a partition's records durable, either by syncing its files or through its log directory's journal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use crate::flusher::SyncTarget;
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
     fn prepare_share(&self, journal: &Arc<Journal<S>>, most: usize) -> Pending<S> {
-        // Cleared before the log's end is read, so that a later append queues the partition again.
+        // Clear the flag before reading the log end offset, so that a later append queues the partition again.
         self.flush_queued.store(false, Ordering::Release);
         if self.settle.swap(false, Ordering::AcqRel) {
             return Pending::Files;
@@ -24,8 +24,8 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
 
     fn complete_share(&self, share: &Share<S::File>) -> bool {
         if let Some(error) = share.read_error() {
-            // A truncation has the same effect, so only the sync shows whether the disk has failed.
-            tracing::warn!(partition = %self.topic_partition, %error, "cannot read records back for the journal; syncing the segment instead");
+            // A truncation causes the same error, so only the sync reveals whether the disk has failed.
+            tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");
         }
         let mut state = self.state.lock();
         let State { replica: Some(replica), waiting, .. } = &mut *state else { return true };
@@ -54,12 +54,12 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
 }
 
 impl<S: Storage> Partition<S> {
-    /// Returns false if the log has revoked the sync, which must then be repeated.
+    /// Returns false if the log revoked the sync, which must then be retried.
     fn flush_once(&self) -> Result<bool, LogError> {
         let mut state = self.state.lock();
         let State { replica: Some(replica), waiting, .. } = &mut *state else { return Ok(true) };
         let Some(job) = replica.log_mut().try_prepare_flush()? else {
-            // The log may have flushed by itself, for a move.
+            // The log may have flushed itself during a move.
             self.tell(waiting, &replica.advance());
             return Ok(true);
         };

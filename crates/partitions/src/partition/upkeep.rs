@@ -1,4 +1,4 @@
-//! Regular tasks and changes of a partition: configuration, open files, retention, deletion.
+//! Partition housekeeping: config changes, open files, retention and deletion.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,34 +11,34 @@ use ottla_types::{MonoTime, Offset, WallTime};
 use super::{Durability, Files, Partition, PartitionConfig, State};
 use crate::directory::FileOwner;
 
-/// Figures of one partition, for tools and metrics.
+/// A partition's statistics, for tools and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionFigures {
-    /// First offset.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Next offset to be appended.
+    /// The log end offset.
     pub log_end: Offset,
-    /// High watermark, as far as this replica knows it.
+    /// The high watermark as known to this replica.
     pub high_watermark: Offset,
-    /// Bytes of all segments.
+    /// Total size of all segments.
     pub bytes: u64,
-    /// Segments.
+    /// Number of segments.
     pub segments: usize,
-    /// Produce requests that wait.
+    /// Number of delayed Produce requests.
     pub waiting_produce: usize,
-    /// Fetch requests that wait.
+    /// Number of delayed Fetch requests.
     pub waiting_fetch: usize,
-    /// Producers whose sequence numbers are remembered.
+    /// Number of producers with tracked sequence numbers.
     pub producers: usize,
-    /// Whether this broker leads.
+    /// Whether this broker is the leader.
     pub leads: bool,
     /// Whether a transaction is open.
     pub transaction: bool,
-    /// Committed records that readers do not see because of open transactions.
+    /// Number of committed records hidden from `read_committed` readers by open transactions.
     pub unstable: u64,
-    /// Size in percent of `retention.bytes`.
+    /// Log size as a percentage of `retention.bytes`.
     pub retention_percent: u64,
-    /// Committed records of the leader that this follower lacks.
+    /// Number of committed records by which this follower lags its leader.
     pub lag: u64,
     /// Whether compaction has failed.
     pub uncleanable: bool,
@@ -69,7 +69,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Registers a log with unsynced records as one with open files, so that `flush.ms` is checked.
+    /// Registers a log with unsynced records as having open files, so that `flush.ms` is checked.
     pub(crate) fn watch_age(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let dirty = state.log().is_some_and(|log| log.flushed_to() < log.end_offset());
@@ -81,7 +81,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Applies retention: raises the log start offset past the expired segments.
+    /// Applies retention: advances the log start offset past the expired segments.
     pub(crate) fn expire(&self, now: WallTime) -> Option<Expiry> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
@@ -107,11 +107,11 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    /// Removes expired segments at once, which needs no free space; returns their number and their bytes.
+    /// Removes expired segments immediately, which needs no free space. Returns their count and total size.
     pub(crate) fn purge_expired(&self, now: WallTime) -> (usize, u64) {
         let (mut count, mut bytes) = (0, 0);
         loop {
-            // Each segment takes a sync, so the lock is released in between.
+            // Each segment requires a sync, so release the lock in between.
             let mut state = self.state.lock();
             let high_watermark = self.high_watermark();
             let purged = state.sound_log().map(|log| log.purge_expired(now, high_watermark, 1));
@@ -123,7 +123,7 @@ impl<S: Storage> Partition<S> {
                     continue;
                 }
                 Some(Err(error)) => {
-                    // The next attempt may need it for an empty segment.
+                    // The next attempt may need reserved space to create an empty segment.
                     self.release_for(&error, Priority::Housekeeping, 0);
                     self.note_failure(&mut state, &error);
                 }
@@ -133,17 +133,17 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// `min.insync.replicas` of the topic.
+    /// The topic's `min.insync.replicas`.
     pub fn min_insync_replicas(&self) -> usize {
         self.config.load().min_insync_replicas
     }
 
-    /// `file.delete.delay.ms` of the topic.
+    /// The topic's `file.delete.delay.ms`.
     pub(crate) fn file_delete_delay(&self) -> Duration {
         self.config.load().file_delete_delay
     }
 
-    /// Asks for a sync of unsynced records.
+    /// Requests a sync if there are unsynced records.
     pub(crate) fn sync_soon(self: &Arc<Self>) {
         let unsynced = |log: &mut PartitionLog<S>| log.flushed_to() < log.end_offset();
         let dirty = self.state.lock().sound_log().is_some_and(unsynced);
@@ -152,18 +152,18 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Asks for a sync of all that a shortage has left unsynced.
+    /// Requests a sync of everything that a resource shortage has left unsynced.
     pub(crate) fn retry_sync(self: &Arc<Self>) {
         self.settle.store(true, Ordering::Release);
         self.request_flush(true);
     }
 
-    /// The log start offset; none once deleted.
+    /// The log start offset, or `None` once the partition is deleted.
     pub(crate) fn log_start_offset(&self) -> Option<Offset> {
         self.look(|replica| replica.log().log_start_offset())
     }
 
-    /// Figures for tools and metrics.
+    /// Statistics for tools and metrics.
     pub fn figures(&self) -> PartitionFigures {
         let state = &mut *self.state.lock();
         let (waiting_produce, waiting_fetch) = state.waiting.counts();
@@ -191,8 +191,9 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Syncs and closes the log before a clean shutdown; false if that failed. On a full disk it only syncs: the indexes and
-    /// snapshots of many partitions would use up the reserve, and the next start can do without them.
+    /// Syncs and closes the log for a clean shutdown, and returns whether that succeeded. On a full disk it only syncs:
+    /// the indexes and snapshots of many partitions would exhaust the reserve, and the next startup can do without
+    /// them.
     pub(crate) fn close(&self) -> bool {
         if self.directory.load().shortage() == Some(Shortage::Space) {
             self.sync_files();
@@ -210,13 +211,13 @@ impl<S: Storage> Partition<S> {
             Ok(_) => true,
             Err(error) => {
                 drop(state);
-                tracing::error!(partition = %self.topic_partition, %error, "cannot close the log");
+                tracing::error!(partition = %self.topic_partition, %error, "failed to close the log");
                 false
             }
         }
     }
 
-    /// Takes the partition out of service; returns the path of its directory, which no job uses any more.
+    /// Takes the partition out of service. Returns the path of its directory, which no job uses any longer.
     pub(crate) fn retire(&self) -> Option<PathBuf> {
         let mut state = self.state.lock();
         let mut log = state.replica.take()?.into_log();
@@ -228,7 +229,7 @@ impl<S: Storage> Partition<S> {
         Some(log.dir().to_owned())
     }
 
-    /// Calls `look` with the log; none once deleted.
+    /// Calls `f` with the log. Returns `None` once the partition is deleted.
     pub fn with_log<T>(&self, look: impl FnOnce(&mut PartitionLog<S>) -> T) -> Option<T> {
         self.state.lock().log_mut().map(look)
     }

@@ -1,4 +1,4 @@
-//! The examples of `docs/formats/quorum.md`: the files of a sole voter after its first start.
+//! The examples in `docs/formats/quorum.md`: a sole voter's files after its first start.
 
 use ottla_quorum::{PeerGreeting, PeerMessage};
 use ottla_testkit::{Form, check_example, hex_dump};
@@ -45,14 +45,14 @@ fn the_page_shows_the_files_of_a_new_node() {
         ("kind", Int(1)),
         ("raft id", Int(8)),
     ];
-    // The first record has no batch; the second begins the epoch with one.
+    // The first record has no batch; the second has the epoch's first batch.
     let fixed = 24 + 2 * 53;
     let batch = [("batch", Bytes(wal.len() - fixed))];
     let fields = [&header[..], &record, &record, &batch].concat();
     check_example("quorum.md", "wal", &hex_dump(&wal, &fields));
 }
 
-/// Bytes as release 0.1.0 sends them: every field has its own number as its value.
+/// Bytes as release 0.1.0 sends them; each field's value is its tag number.
 #[test]
 fn messages_of_version_1_keep_their_meaning() {
     let sent: &[u8] = b"\x0a\x011\x10\x02\x18\x03\x22\x014\x28\x05\x30\x06\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x0b\x60\x01\x68\x0d\
@@ -66,7 +66,7 @@ fn messages_of_version_1_keep_their_meaning() {
         ids: [PeerId { id: 1, node: 2, directory: b'3' }] }), transfer: true }";
     assert_eq!(format!("{message:?}").replace('"', "'"), meaning);
     assert_eq!(message.encode(), sent);
-    // Field 99 of a later release is passed over.
+    // An unknown field (99) from a later release is skipped.
     assert_eq!(PeerMessage::parse([sent, b"\x98\x06\x01"].concat().into()).unwrap(), message);
 
     let sent: &[u8] = b"\x0a\x011\x10\x02\x1a\x013\x22\x08\x0a\x011\x12\x012\x18\x03";

@@ -1,4 +1,4 @@
-//! Compares Ottla's bytes with Kafka's: the start of an epoch, checkpoints, and `quorum-state`.
+//! Compares Ottla's bytes with Kafka's: the first batch of an epoch, checkpoints, and `quorum-state`.
 
 use bytes::Bytes;
 use ottla_quorum::{
@@ -34,7 +34,7 @@ fn written_at(batch: &Batch) -> WallTime {
     WallTime::from_millis(batch.header().base_timestamp.0)
 }
 
-// The first batch and the `quorum-state` of a new node, at the time at which Kafka wrote them.
+// Returns a new node's first batch and `quorum-state`, with the clock set to the time when Kafka wrote its own.
 fn first(mut node: Node, kafkas: &'static [u8]) -> (Bytes, Bytes) {
     let batch = Batch::parse_checked(Bytes::from_static(kafkas)).unwrap();
     node.now = Now { wall: written_at(&batch), ..node.now };

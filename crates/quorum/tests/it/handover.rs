@@ -11,7 +11,7 @@ fn check(node: &mut Node, script: &str, expected: &str) {
     assert!(got == expected, "got\n{got}\nexpected\n{expected}");
 }
 
-// What a Java controller writes: an election in `epoch`, and perhaps a batch.
+// Simulates a Java controller's writes: an election in `epoch`, and optionally a batch.
 fn java_ran(node: &mut Node, epoch: u32, appended: bool) {
     let text = format!(
         "{{\"clusterId\":\"\",\"leaderId\":1,\"leaderEpoch\":{epoch},\"votedId\":-1,\
@@ -25,7 +25,8 @@ fn java_ran(node: &mut Node, epoch: u32, appended: bool) {
     }
 }
 
-/// The first start syncs what Java wrote and leads a later epoch; the next start finds its own files.
+/// The first start syncs the Java controller's log and becomes leader in a later epoch; the second start resumes from
+/// Ottla's own files.
 #[test]
 fn a_directory_that_java_formatted_and_wrote_is_adopted() {
     let mut node = Node::new(static_voters(&[1]));
@@ -50,7 +51,8 @@ start
     );
 }
 
-/// Java has appended to a log of ours: our write-ahead log is void, and a new one begins behind it.
+/// A Java controller has appended to Ottla's log, so the write-ahead log is obsolete, and a new one starts at the log
+/// end.
 #[test]
 fn a_directory_comes_back_from_java() {
     let mut node = Node::new(static_voters(&[1]));
@@ -70,7 +72,7 @@ start
     );
 }
 
-/// Java has only been elected: the next epoch is later than its own.
+/// A Java controller was elected but appended nothing; the next epoch must still be higher than its epoch.
 #[test]
 fn an_election_without_a_batch_is_writing_too() {
     let mut node = Node::new(static_voters(&[1]));
@@ -81,7 +83,7 @@ fn an_election_without_a_batch_is_writing_too() {
     assert!(got.contains("state 2: term 8"), "{got}");
 }
 
-/// One of three voters refuses such a directory, because the other two would have another log.
+/// One of three voters rejects such a directory, because the other two would have a different log.
 #[test]
 fn only_a_sole_voter_adopts() {
     let mut node = Node::new(static_voters(&[1, 2, 3]));
@@ -91,7 +93,7 @@ fn only_a_sole_voter_adopts() {
         "start",
         "\
 start
-  refused: the metadata log was written by another implementation since (there is no ottla-quorum.state), and only a quorum of one voter can be taken over
+  refused: the metadata log was last written by another implementation (there is no ottla-quorum.state); only a single-voter quorum can take over such a directory
 ",
     );
 }
@@ -106,7 +108,8 @@ fn a_write_ahead_log_without_its_state_is_refused() {
     check(&mut node, "start", refused);
 }
 
-/// The metadata log is empty, and a snapshot covers what was in it: the log goes on at its end.
+/// The metadata log is empty, and a snapshot covers its former content, so the log restarts at the snapshot's end
+/// offset.
 #[test]
 fn java_may_have_cut_the_log_behind_a_snapshot() {
     let mut node = Node::new(static_voters(&[1]));

@@ -1,6 +1,6 @@
 //! Tests of the quorum through its public interface: scripts as input, outputs as text.
-#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
-#![allow(clippy::indexing_slicing, reason = "a failed step is a failed test")]
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+#![allow(clippy::indexing_slicing, reason = "a failed step fails the test")]
 
 mod formats;
 mod golden;

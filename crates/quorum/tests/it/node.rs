@@ -55,8 +55,10 @@ impl Files {
             FileWrite::QuorumState(bytes) => self.quorum_state = Some(bytes.clone()),
             FileWrite::NewWal(bytes) => self.wal = Some(bytes.clone()),
             FileWrite::Wal(bytes) => {
-                let old =
-                    self.wal.clone().expect("a write-ahead log is made before it is appended to");
+                let old = self
+                    .wal
+                    .clone()
+                    .expect("the write-ahead log is created before the first append");
                 self.wal = Some([old, bytes.clone()].concat().into());
             }
         }
@@ -104,7 +106,7 @@ pub(crate) struct Node {
     pub(crate) quorum: Option<Quorum>,
     pub(crate) now: Now,
     pub(crate) text: String,
-    /// Messages to other nodes, which a script of one node does not deliver.
+    /// Messages to other nodes; a single-node script does not deliver them.
     pub(crate) sent: Vec<(NodeId, Bytes)>,
     held: Vec<Persist>,
     hold: bool,
@@ -119,7 +121,7 @@ impl Node {
         Self { files, config, quorum: None, now, text, sent: Vec::new(), held, hold: false }
     }
 
-    /// Runs a script of one command a line.
+    /// Runs a script with one command per line.
     pub(crate) fn run(&mut self, script: &str) -> String {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             writeln!(self.text, "{line}").unwrap();
@@ -240,7 +242,7 @@ impl Node {
     }
 }
 
-/// An output as one line.
+/// Renders an output as one line.
 pub(crate) fn show(output: &Output) -> String {
     match output {
         Output::Persist(persist) => {

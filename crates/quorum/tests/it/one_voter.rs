@@ -36,7 +36,7 @@ propose 1
     );
 }
 
-/// The voters of the formatted checkpoint go into the first batch, and only there.
+/// The voters from the bootstrap checkpoint are written to the first batch, and only to that batch.
 #[test]
 fn a_fresh_dynamic_node_brings_its_voters_into_the_log() {
     let mut node = Node::new(VoterSet::default());
@@ -60,7 +60,7 @@ start
     );
 }
 
-/// While a write is in progress, proposals collect for the next one.
+/// While a write is in progress, proposals accumulate for the next write.
 #[test]
 fn proposals_that_wait_share_one_write() {
     check(
@@ -86,7 +86,7 @@ release
     );
 }
 
-/// A new leader refuses proposals until the first batch of its epoch is on disk.
+/// A new leader rejects proposals until the first batch of its epoch is on disk.
 #[test]
 fn nothing_is_served_before_the_epoch_has_begun() {
     let mut node = Node::new(static_voters(&[1]));
@@ -110,7 +110,7 @@ propose 1
     );
 }
 
-/// A crash takes unsynced batches from the metadata log; the next start appends them again.
+/// A crash loses unsynced batches from the metadata log; the next start appends them again.
 #[test]
 fn entries_that_the_log_lost_come_back_from_the_write_ahead_log() {
     let mut node = Node::new(static_voters(&[1]));
@@ -130,8 +130,7 @@ start
     );
 }
 
-/// A crash tears the last write, which no answer relied on; the next start writes the file anew
-/// without it.
+/// A crash tears the last write, which no response relied on; the next start rewrites the file without it.
 #[test]
 fn a_torn_write_without_an_acknowledgement_is_cut_off() {
     let mut node = Node::new(static_voters(&[1]));
@@ -149,7 +148,7 @@ start
     );
 }
 
-/// A crash takes batches that a snapshot covers; the metadata log goes on at the end of the snapshot.
+/// A crash loses batches that a snapshot covers; the metadata log restarts at the snapshot's end offset.
 #[test]
 fn a_snapshot_outlives_the_batches_that_it_covers() {
     let mut node = Node::new(static_voters(&[1]));
@@ -169,8 +168,8 @@ start
     );
 }
 
-/// Entries leave the write-ahead log once the metadata log has them on disk. If that log is lost
-/// afterwards, the node does not start.
+/// Entries are trimmed from the write-ahead log once the metadata log has synced them. If the metadata log is lost
+/// afterwards, the node refuses to start.
 #[test]
 fn the_write_ahead_log_is_trimmed_once_the_log_is_synced() {
     let mut node = Node::new(static_voters(&[1]));
@@ -211,20 +210,20 @@ start
     );
 }
 
-/// After a trim the next write has number one again.
+/// After a trim, write sequence numbers restart at 1.
 #[test]
 fn a_new_write_ahead_log_counts_its_writes_from_one() {
-    // Without the count a torn first write would look like damage, because its number could be any.
+    // Otherwise a torn first write would look like corruption, because its sequence number would be unknown.
     let mut node = Node::new(static_voters(&[1]));
     node.config.trim_from = 600;
     node.run("start\npropose 50");
     let last_write = |node: &Node| read_wal(node.files.wal.as_ref().unwrap()).unwrap().last_write;
-    assert_eq!(last_write(&node), 0, "it was trimmed");
+    assert_eq!(last_write(&node), 0, "the write-ahead log was trimmed");
     node.run("propose 1");
     assert_eq!(last_write(&node), 1);
 }
 
-/// The upgrade of `kraft.version` writes the voters into the log; a second one is refused.
+/// Upgrading `kraft.version` writes the voters to the log; a second upgrade is rejected.
 #[test]
 fn a_static_voter_becomes_dynamic_and_keeps_its_number() {
     let mut node = Node::new(static_voters(&[1]));
@@ -257,7 +256,7 @@ start
     );
 }
 
-/// Proposals for another offset, for another epoch or with missing bytes are refused.
+/// Proposals with the wrong offset, the wrong epoch or a truncated batch are rejected.
 #[test]
 fn proposals_must_be_whole_data_batches_at_the_next_offset() {
     let mut node = Node::new(static_voters(&[1]));
@@ -269,10 +268,10 @@ fn proposals_must_be_whole_data_batches_at_the_next_offset() {
     let batch = crate::node::batch;
     assert_eq!(
         refused(&batch(Offset(1), 1), epoch),
-        "the next offset is 2, the batch was built for 1"
+        "the batch has base offset 1, but the next offset is 2"
     );
     assert_eq!(refused(&batch(Offset(2), 1), epoch.next()), "not the leader of epoch 2");
     let short = batch(Offset(2), 1);
     let short = short.slice(..short.len() - 1);
-    assert!(refused(&short, epoch).starts_with("not a batch for the metadata log: "));
+    assert!(refused(&short, epoch).starts_with("invalid batch for the metadata log: "));
 }

@@ -1,4 +1,4 @@
-//! Messages of peers that contradict this node's log are refused, and none causes a panic.
+//! Peer messages that contradict this node's log are rejected, and no message causes a panic.
 
 use bytes::Bytes;
 use ottla_quorum::{
@@ -83,7 +83,7 @@ fn follower() -> Quorum {
 fn refused(message: &PeerMessage, why: &str) {
     let mut quorum = follower();
     assert_eq!(say(&mut quorum, message).unwrap_err(), why);
-    // The state is unchanged: messages of the leader are still accepted.
+    // The state is unchanged: the leader's messages are still accepted.
     let good = PeerMessage { commit: 4, ..message_after(4) };
     say(&mut quorum, &good).unwrap();
     assert_eq!(quorum.high_watermark(), Offset(3));
@@ -98,25 +98,22 @@ fn strangers_are_refused() {
     let cluster_id = "other".to_owned();
     refused(
         &PeerMessage { cluster_id, ..message(HEARTBEAT) },
-        "quorum message from cluster \"other\"",
+        "quorum message is from a different cluster, \"other\"",
     );
-    let why = "quorum message for 9, which this disk is not";
+    let why = "quorum message is addressed to raft id 9, not to this replica";
     refused(&PeerMessage { to: 9, ..message(HEARTBEAT) }, why);
-    // Node 3 uses node 2's number.
-    let why = "quorum message contradicts this log: #3 is 2, but 3 speaks";
+    // Node 3 uses node 2's raft id.
+    let why = "quorum message contradicts the local log: raft id #3 belongs to replica 2, but the sender is 3";
     refused(&PeerMessage { from_node: 3, ..message(HEARTBEAT) }, why);
-    refused(
-        &PeerMessage { from: 0, ..message(HEARTBEAT) },
-        "quorum message with an impossible sender",
-    );
-    let why = "quorum message with an impossible term";
+    refused(&PeerMessage { from: 0, ..message(HEARTBEAT) }, "quorum message has an invalid sender");
+    let why = "quorum message has an invalid term";
     refused(&PeerMessage { term: 0, ..message(HEARTBEAT) }, why);
     refused(&PeerMessage { term: 1 << 31, ..message(HEARTBEAT) }, why);
 }
 
 #[test]
 fn claims_beyond_the_log_are_refused() {
-    let why = "quorum message contradicts this log: entry 5 is beyond the last one, 4";
+    let why = "quorum message contradicts the local log: entry 5 is beyond the last entry, 4";
     refused(&PeerMessage { commit: 5, ..message(HEARTBEAT) }, why);
     refused(&PeerMessage { index: 5, ..message(APPEND_RESPONSE) }, why);
 }
@@ -126,23 +123,23 @@ fn entries_that_do_not_fit_are_refused() {
     let after = |entry| PeerMessage { entries: vec![entry], ..message_after(4) };
     refused(
         &after(entry(6, 2, 3)),
-        "quorum message contradicts this log: entry 6 does not follow 4",
+        "quorum message contradicts the local log: entry 6 does not follow 4",
     );
     refused(
         &after(entry(5, 3, 3)),
-        "quorum message contradicts this log: entry 5 does not follow 4",
+        "quorum message contradicts the local log: entry 5 does not follow 4",
     );
     refused(
         &after(entry(5, 2, 4)),
-        "quorum message contradicts this log: entry 5 begins at offset 4, the log ends at 3",
+        "quorum message contradicts the local log: entry 5 starts at offset 4, but the log end offset is 3",
     );
     let other_epoch = PeerEntry { batch: batch(3, 1), ..entry(5, 2, 3) };
     refused(
         &after(other_epoch),
-        "quorum message contradicts this log: entry 5 of term 2 holds a batch of another epoch",
+        "quorum message contradicts the local log: entry 5 of term 2 contains a batch from a different epoch",
     );
     let torn = PeerEntry { batch: batch(3, 2).slice(..60), ..entry(5, 2, 3) };
-    refused(&after(torn), "quorum message contradicts this log: entry 5");
+    refused(&after(torn), "quorum message contradicts the local log: entry 5 has a corrupt batch");
 }
 
 #[test]
@@ -232,7 +229,7 @@ proptest! {
         messages in prop::collection::vec(any_message(), 1..16),
     ) {
         let mut quorum = follower();
-        // After enough ticks it stands for election, and the votes below may make it leader.
+        // After enough ticks the node starts an election, and the votes below may make it leader.
         for tick in 1..=ticks {
             quorum.handle_timeout(now(tick * 100));
             let _ = drain(&mut quorum);

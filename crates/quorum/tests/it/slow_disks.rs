@@ -8,10 +8,10 @@ use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
 use crate::node::{key, static_voters};
 
-/// Step of the simulation in milliseconds; a message takes one step.
+/// Simulation step in milliseconds; delivering a message takes one step.
 const STEP: u64 = 10;
 
-/// A node that does nothing else while it writes, like the driver's thread.
+/// A node that blocks while it writes, like the driver thread.
 struct Slow {
     quorum: Quorum,
     sync_ms: u64,
@@ -24,8 +24,7 @@ fn at(millis: u64) -> Now {
     Now { mono: MonoTime::from_millis(millis), wall }
 }
 
-/// Number of syncs of a write: a replaced file takes two, one for the file and one for its
-/// directory.
+/// Number of syncs for a write: replacing a file needs two, one for the file and one for its directory.
 fn syncs(write: &FileWrite) -> u64 {
     if matches!(write, FileWrite::Wal(_)) { 1 } else { 2 }
 }
@@ -80,7 +79,7 @@ fn time_to_agree(seed: u64, sync_ms: u64) -> u64 {
             return now;
         }
     }
-    panic!("seed {seed}: nothing was agreed on in ten minutes");
+    panic!("seed {seed}: nothing was committed within ten minutes");
 }
 
 #[test]
@@ -88,7 +87,7 @@ fn disks_slower_than_the_timeouts_elect_a_leader() {
     for (sync_ms, limit_ms) in [(0, 5_000), (300, 10_000), (1_000, 40_000), (2_000, 60_000)] {
         let mut times: Vec<u64> = (0..40).map(|seed| time_to_agree(seed, sync_ms)).collect();
         times.sort_unstable();
-        println!("{sync_ms} ms a sync: median {} ms, longest {} ms", times[20], times[39]);
-        assert!(times[39] <= limit_ms, "{sync_ms} ms a sync: {times:?}");
+        println!("{sync_ms} ms per sync: median {} ms, max {} ms", times[20], times[39]);
+        assert!(times[39] <= limit_ms, "{sync_ms} ms per sync: {times:?}");
     }
 }

@@ -1,9 +1,8 @@
-//! Three voters and the messages between them. The scripts in `testdata/` contain their expected
-//! output: a line without indentation is a command, the indented lines below say what each node
-//! does. `UPDATE_EXPECT=1` rewrites them.
+//! Three voters and the messages between them. The scripts in `testdata/` contain their expected output: an unindented
+//! line is a command, and the indented lines below it show what each node does. `UPDATE_EXPECT=1` rewrites them.
 //!
-//! In the output `3@1 5..7` is entry 3 of term 1 with the records 5 and 6, and a vote is a raft id,
-//! which is the node id plus one.
+//! In the output, `3@1 5..7` is entry 3 of term 1 with records 5 and 6, and a vote is a raft id, which is the node id
+//! plus one.
 #![allow(clippy::disallowed_methods, reason = "golden files are read and written")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +15,7 @@ use ottla_types::NodeId;
 
 use crate::node::{Node, bootstrap_checkpoint, key};
 
-/// Nodes that a formatted cluster has as voters; any other node starts with an empty disk.
+/// The initial voters of the formatted cluster; any other node starts with an empty disk.
 const VOTERS: [u32; 3] = [1, 2, 3];
 
 macro_rules! scripts {
@@ -60,7 +59,7 @@ fn check(name: &str) {
 #[derive(Default)]
 struct Cluster {
     nodes: BTreeMap<u32, Node>,
-    /// Messages on their way, with their receivers.
+    /// Messages in flight, with their receivers.
     mail: VecDeque<(NodeId, Bytes)>,
     text: String,
 }
@@ -97,7 +96,7 @@ impl Cluster {
         self.collect(number);
     }
 
-    /// Starts the voters and makes one of them the leader, without output.
+    /// Starts the voters and elects `leader`, discarding the output.
     fn elect(&mut self, leader: u32) {
         let before = self.text.len();
         VOTERS.into_iter().for_each(|node| self.start(node));
@@ -106,19 +105,19 @@ impl Cluster {
         self.text.truncate(before);
     }
 
-    /// The clock of one node runs until the node does something; those of the others stand still.
+    /// Advances one node's clock until the node produces output; the other nodes' clocks are paused.
     fn timeout(&mut self, number: u32) {
         let node = self.nodes.get_mut(&number).unwrap();
         while node.text.is_empty() {
             let quorum = node.quorum.as_mut().unwrap();
-            node.now.mono = quorum.poll_timeout().expect("the node waits for something");
+            node.now.mono = quorum.poll_timeout().expect("the node has a pending timer");
             quorum.handle_timeout(node.now);
             node.drain();
         }
         self.collect(number);
     }
 
-    /// A process ends. The hosts of the others notice that its connections are closed.
+    /// Stops a node's process. The other nodes are notified, as if its connections had closed.
     fn crash(&mut self, number: u32) {
         self.nodes.get_mut(&number).unwrap().command("crash", "");
         for other in self.running() {
@@ -140,7 +139,7 @@ impl Cluster {
         running.map(|(number, _)| *number).collect()
     }
 
-    /// Carries out the outputs of a node, and adds what it did to the text.
+    /// Executes a node's outputs, and appends them to the transcript.
     fn collect(&mut self, number: u32) {
         let node = self.nodes.get_mut(&number).unwrap();
         node.drain();
@@ -150,7 +149,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers messages in order until none is left; those to a node that is down are lost.
+    /// Delivers messages in order until none is left; messages to a stopped node are dropped.
     fn deliver(&mut self) {
         for number in self.running() {
             self.collect(number);

@@ -12,12 +12,12 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure>
 }
 
 pub(super) fn compress(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
-    // Java's -1 stands for zlib's default level, 6.
+    // In Java, -1 means zlib's default level, 6.
     let level = match level {
         None | Some(-1) => 6,
         Some(level @ 1..=9) => level.unsigned_abs(),
         Some(level) => {
-            let text = format!("level {level} is not -1 or 1 to 9");
+            let text = format!("invalid level {level}, expected -1 or 1 to 9");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
     };

@@ -18,7 +18,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure>
     let data = |text: &str| Failure::Data(text.to_owned());
     let flags = match input.strip_prefix(&MAGIC) {
         Some([flags, ..]) => *flags,
-        Some([]) => return Err(data("frame ends in its descriptor")),
+        Some([]) => return Err(data("frame descriptor is truncated")),
         None => return Err(data("not an LZ4 frame")),
     };
     if flags & VERSION_MASK != VERSION_1 {

@@ -33,7 +33,7 @@ impl DecompressLimits {
     pub const UNLIMITED: Self =
         Self { output_max: usize::MAX, ratio_free: usize::MAX, ratio_max: usize::MAX };
 
-    /// Maximum decompressed size of `input` compressed bytes.
+    /// The maximum decompressed size for a compressed input of `input` bytes.
     pub fn output_for(&self, input: usize) -> usize {
         self.output_max.min(self.ratio_free.max(input.saturating_mul(self.ratio_max)))
     }
@@ -118,8 +118,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Reads `source` to its end, but at most `limit` bytes and one more, which shows that the limit is
-/// exceeded.
+/// Reads `source` to its end, but at most `limit` + 1 bytes; the extra byte detects that the limit is exceeded.
 fn read_limited(source: impl Read, input: usize, limit: usize) -> Result<Vec<u8>, Failure> {
     let mut output = Vec::with_capacity(input.saturating_mul(3).min(limit));
     let ceiling = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);

@@ -9,7 +9,7 @@ use snap::raw::{Decoder, Encoder, decompress_len};
 use super::Failure;
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-// First half of the magic. In place of a block length it marks the start of another stream.
+// The first half of the magic. Where a block length is expected, it marks the start of another stream.
 const MAGIC_HEAD: [u8; 4] = [0x82, b'S', b'N', b'A'];
 // Version of the framing, and the oldest version that can read it.
 const VERSION: u32 = 1;
@@ -31,12 +31,12 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure>
         }
         let len = usize::try_from(u32::from_be_bytes(*len)).unwrap_or(usize::MAX);
         let Some((compressed, tail)) = tail.split_at_checked(len) else {
-            return Err(data("block ends beyond the data"));
+            return Err(data("block length exceeds the remaining data"));
         };
         block(compressed, limit, &mut output)?;
         rest = tail;
     }
-    if rest.is_empty() { Ok(output) } else { Err(data("data ends in a block length")) }
+    if rest.is_empty() { Ok(output) } else { Err(data("truncated block length")) }
 }
 
 fn framing_header(input: &[u8]) -> Result<&[u8], Failure> {
@@ -48,20 +48,20 @@ fn framing_header(input: &[u8]) -> Result<&[u8], Failure> {
                 _ => Ok(rest),
             }
         }
-        _ => Err(data("framing header is damaged")),
+        _ => Err(data("framing header is corrupt")),
     }
 }
 
-// Compares the size that the block announces with the limit before memory is allocated.
+// Checks the block's declared size against the limit before allocating memory.
 fn block(compressed: &[u8], limit: usize, output: &mut Vec<u8>) -> Result<(), Failure> {
     let fail = |error: snap::Error| Failure::Data(error.to_string());
     let len = decompress_len(compressed).map_err(fail)?;
     let start = output.len();
     let end = start.checked_add(len).filter(|&end| end <= limit).ok_or(Failure::TooLarge)?;
-    // A snappy block yields at most 64 bytes for 3 bytes of input (a copy), so a larger announced
-    // size is wrong and would only waste memory.
+    // A snappy block yields at most 64 bytes per 3 bytes of input (a copy), so a larger declared size is wrong and
+    // would only waste memory.
     if len > compressed.len().saturating_mul(64) {
-        return Err(data("block claims more than it can hold"));
+        return Err(data("declared block size is impossibly large"));
     }
     output.resize(end, 0);
     let slot = output.get_mut(start..).unwrap_or_default();

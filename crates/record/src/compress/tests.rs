@@ -1,4 +1,4 @@
-//! Codecs return the original data, and refuse invalid data and decompression bombs.
+//! Tests that the codecs round-trip data, and reject invalid data and decompression bombs.
 
 use super::*;
 
@@ -74,7 +74,7 @@ fn snappy_reads_what_clients_send() {
     let mut lie = framed.clone();
     lie[16..20].fill(0xff);
     assert!(matches!(read(&lie), Err(BatchError::Decompress { .. })));
-    // Five bytes that announce a block of 15 MiB.
+    // Five bytes that declare a block of 15 MiB.
     let claim = [0x80, 0x80, 0xc0, 0x07, 0x00];
     assert!(matches!(read(&claim), Err(BatchError::Decompress { .. })));
 }

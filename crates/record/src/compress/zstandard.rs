@@ -18,7 +18,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure>
 pub(super) fn compress(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
     let level = level.unwrap_or(LEVEL);
     if !zstd::compression_level_range().contains(&level) {
-        let text = format!("level {level} does not exist");
+        let text = format!("unsupported level {level}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     zstd::bulk::compress(input, level)

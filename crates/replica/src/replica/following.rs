@@ -1,4 +1,4 @@
-//! The follower's transitions: records of the leader, and truncation where the logs diverge.
+//! Follower state transitions: appending the leader's records, and truncating where the logs diverge.
 
 use bytes::Bytes;
 use ottla_log::{AppendError, LogError, PartitionLog, Storage};
@@ -8,12 +8,12 @@ use super::{Changes, Replica};
 use crate::follower::{is_forgotten, truncation};
 use crate::{EpochEnd, Position, Role};
 
-/// The leader's answer to a follower's fetch.
+/// The leader's response to a follower's fetch.
 #[derive(Clone, Debug)]
 pub struct FromLeader {
-    /// Its high watermark.
+    /// The leader's high watermark.
     pub high_watermark: Option<Offset>,
-    /// First offset of its log.
+    /// The leader's log start offset.
     pub log_start: Option<Offset>,
     /// The batches.
     pub records: Bytes,
@@ -24,11 +24,11 @@ pub struct FromLeader {
 pub enum FollowError {
     /// The role or the log has changed since the fetch was sent.
     Moved,
-    /// The log must start over at this offset, by [`Replica::start_over`], before it can take the
-    /// answer. Either the first batch begins before the start of this log or of the leader's, or the
-    /// leader has deleted all records that this log has.
+    /// The log must be restarted at this offset with [`Replica::start_over`] before the response can be appended.
+    /// Either the first batch begins below the local or the leader's log start offset, or the leader has deleted all
+    /// records that this log has.
     Begins(Offset),
-    /// The log refuses the records. If they are damaged or do not fit, another fetch may help.
+    /// The log rejected the records. If they are corrupt or do not fit, another fetch may succeed.
     Refused(AppendError),
     /// The log has failed.
     Failed,
@@ -37,40 +37,39 @@ pub enum FollowError {
 /// Why a follower's log was not truncated.
 #[derive(Debug)]
 pub enum CutError {
-    /// The role or the log has changed since the fetch was sent, or the truncation was not
-    /// announced. The next fetch shows what is left to do.
+    /// The role or the log has changed since the fetch was sent, or the truncation was not announced. The next fetch
+    /// reveals whether a truncation is still needed.
     Moved,
-    /// The log has failed, now or earlier.
+    /// The log failed during this call or earlier.
     Log(LogError),
 }
 
-/// A log after its truncation.
+/// The result of a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncated {
-    /// Its first offset.
+    /// The new log start offset.
     pub start: Offset,
-    /// Its next offset.
+    /// The new log end offset.
     pub end: Offset,
-    /// Its next offset before.
+    /// The log end offset before the truncation.
     pub before: Offset,
     /// Whether records were removed.
     pub removed: bool,
-    /// Number of committed offsets after the new end. There are some only if the leader was elected
-    /// uncleanly.
+    /// Number of committed offsets that were truncated. Non-zero only after an unclean leader election.
     pub lost: u64,
 }
 
 impl<S: Storage> Replica<S> {
-    /// The position for the next fetch from `leader`; `None` if this broker does not follow it, or
-    /// the log has failed.
+    /// The position for the next fetch from `leader`. Returns `None` if this broker is not following it, or the log has
+    /// failed.
     pub fn position(&self, leader: NodeId) -> Option<Position> {
         if self.log.is_failed() { None } else { self.role.position(leader, &self.place()) }
     }
 
-    /// Takes the leader's answer to the fetch that was sent from this position.
+    /// Applies the leader's response to the fetch that was sent from position `sent`.
     ///
     /// # Errors
-    /// Nothing was appended; see [`FollowError`].
+    /// On an error nothing was appended; see [`FollowError`].
     pub fn append_from_leader(
         &mut self,
         sent: &Position,
@@ -113,25 +112,23 @@ impl<S: Storage> Replica<S> {
         Ok(Changes { grown: before < end, committed, log_start, ..Changes::default() })
     }
 
-    /// The offset to which this follower must truncate its log, after its leader has reported that
-    /// the logs diverge.
+    /// The offset to which this follower must truncate its log after its leader has reported a diverging epoch.
     pub fn truncation_point(&self, leaders: EpochEnd) -> Offset {
         truncation(leaders, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
     }
 
-    /// Announces that records are about to be truncated: [`Self::recovery_point`] trusts none until
-    /// then. The caller must store that before it truncates the log. Otherwise a power cut could
-    /// leave a recovery point after the end of the log.
+    /// Announces a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
+    /// before truncating the log, or a power loss could leave a recovery point beyond the log end offset.
     pub fn distrust_recovery_point(&mut self) {
         self.to_be_cut = true;
     }
 
-    /// Withdraws the announcement of [`Self::distrust_recovery_point`].
+    /// Undoes [`Self::distrust_recovery_point`].
     pub fn trust_recovery_point(&mut self) {
         self.to_be_cut = false;
     }
 
-    /// Truncates a follower's log to `to`; if that is before its start, the log is emptied.
+    /// Truncates a follower's log to `to`. If that is below the log start offset, the log is emptied.
     ///
     /// # Errors
     /// See [`CutError`].
@@ -148,7 +145,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
-    /// Empties a follower's log, which then continues at `start`.
+    /// Fully truncates a follower's log and restarts it at `start`.
     ///
     /// # Errors
     /// See [`CutError`].
@@ -174,12 +171,11 @@ impl<S: Storage> Replica<S> {
         self.cut_log(cut).map_err(CutError::Log)
     }
 
-    /// Truncates the log before the damaged segment that begins at `from`; the follower fetches the
-    /// rest again. The last batch of the segment before it goes, too, so that nothing of the damaged
-    /// one is read.
+    /// Truncates the log before the corrupt segment that starts at `from`, so that the follower fetches the rest again.
+    /// The last batch of the preceding segment is removed too, so that the corrupt segment is never read.
     ///
     /// # Errors
-    /// The log has failed, now or earlier.
+    /// Fails if the log fails or has failed earlier.
     pub fn give_up_from(&mut self, from: Offset, now: WallTime) -> Result<Truncated, LogError> {
         self.to_be_cut = false;
         let start = self.log.log_start_offset();
@@ -189,7 +185,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
-    /// The high watermark moves back here only.
+    /// Applies a truncation. Apart from log recovery, this is the only place where the high watermark moves backward.
     fn cut_log(
         &mut self,
         cut: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,

@@ -1,4 +1,4 @@
-//! The leader's transitions: appends, fetches of followers, and changes of the ISR.
+//! Leader state transitions: appends, follower fetches, and ISR changes.
 
 use ottla_codec::Few;
 use ottla_log::{AppendError, AppendInfo, PreparedAppend, Storage};
@@ -7,7 +7,7 @@ use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 use super::{Changes, Replica};
 use crate::{Fetched, IsrAnswer, IsrRequest, Role, UnknownReplica};
 
-/// The ISR is too small for records that all in-sync replicas must have.
+/// The ISR is too small to accept records with `acks=all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooFewInSync {
     /// Size of the ISR.
@@ -17,10 +17,10 @@ pub struct TooFewInSync {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Checks whether this leader may take records with `acks=all`.
+    /// Checks whether this leader may accept records with `acks=all`.
     ///
     /// # Errors
-    /// If the ISR is smaller than `min.insync.replicas`.
+    /// Fails if the ISR is smaller than `min.insync.replicas`.
     pub fn check_min_isr(&self) -> Result<(), TooFewInSync> {
         let rules = &self.settings.rules;
         match self.leader() {
@@ -32,7 +32,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Appends batches as the leader, with one result for each; `None` if this broker does not lead.
+    /// Appends batches as the leader and returns one result per batch, or `None` if this broker is not the leader.
     pub fn append(
         &mut self,
         run: &[PreparedAppend],
@@ -45,7 +45,7 @@ impl<S: Storage> Replica<S> {
         Some((results, Changes { grown, ..changes }))
     }
 
-    /// Notes that a follower had all records at `when`, if it had those before `end`; see
+    /// Records that a follower was caught up at `when`, provided that it had reached `end`; see
     /// [`Leader::kept_up`](crate::Leader::kept_up).
     pub fn kept_up(&mut self, follower: NodeId, end: Offset, when: MonoTime) {
         if let Role::Leader(leader) = &mut self.role {
@@ -53,10 +53,10 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Handles a follower's fetch from an offset within the log.
+    /// Handles a follower's fetch at an offset within the log.
     ///
     /// # Errors
-    /// If this leader knows no such replica.
+    /// Fails if this broker is not the leader, or the follower is not a known replica.
     pub fn fetched(&mut self, fetched: &Fetched, now: MonoTime) -> Result<Changes, UnknownReplica> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Err(UnknownReplica) };
@@ -64,7 +64,7 @@ impl<S: Storage> Replica<S> {
         Ok(Changes { followers_start, ..self.settle() })
     }
 
-    /// Takes followers out of the ISR that lag too far behind. Called periodically.
+    /// Proposes removing followers that lag too far behind from the ISR. Called periodically.
     pub fn check_followers(&mut self, now: MonoTime) -> Changes {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
@@ -72,28 +72,28 @@ impl<S: Storage> Replica<S> {
         Changes { isr_wanted, ..self.advance() }
     }
 
-    /// Notes that a broker was fenced, shuts down or is gone.
+    /// Records that a broker was fenced, is shutting down or was unregistered.
     pub fn broker_left(&mut self, node: NodeId) -> Changes {
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.left(node);
         self.advance()
     }
 
-    /// The change of the ISR that the controller must be asked for.
+    /// The ISR change to request from the controller, if any.
     pub fn isr_request(&self) -> Option<IsrRequest> {
         self.leader()?.request()
     }
 
-    /// Handles the controller's answer to a request.
+    /// Handles the controller's response to an ISR change request.
     pub fn isr_answered(&mut self, request: &IsrRequest, answer: IsrAnswer) -> Changes {
         let refused = answer == IsrAnswer::Refused;
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.answered(request, answer);
-        // After a refusal the next fetch or check asks again.
+        // After a rejection, leave it to the next fetch or check to request a change again.
         if refused { self.advance() } else { self.settle() }
     }
 
-    /// The position of a follower that does not get on, although it fetches; see
+    /// The position of a follower that is fetching but not advancing; see
     /// [`Leader::stuck_at`](crate::Leader::stuck_at).
     pub fn stuck_at(&mut self, now: MonoTime) -> Option<Offset> {
         let end = self.log.end_offset();

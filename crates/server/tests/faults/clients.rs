@@ -1,4 +1,4 @@
-//! A cluster without faults, whose clients are replaced all the time.
+//! A fault-free cluster whose clients are constantly replaced.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +10,16 @@ use crate::{TOPIC, is_clean, three};
 /// How long each client lives.
 const LIFETIME: Duration = Duration::from_millis(700);
 
-/// A client without success for this time counts as stuck.
+/// A client with no successful operation for this long is considered stuck.
 const STUCK: Duration = Duration::from_secs(30);
 
-/// A number that `cargo xtask healthy` may set.
+/// A number from an environment variable that `cargo xtask healthy` may set.
 fn number(variable: &str, own: u32) -> Result<u32> {
     let text = std::env::var(variable).ok();
     text.map_or(Ok(own), |text| text.parse().with_context(|| format!("{variable}={text}")))
 }
 
-/// J17: in a healthy cluster no offset is used twice, no consumer goes back, no client gets stuck, and all acknowledged
+/// J17: in a healthy cluster no offset is reused, no consumer rewinds, no client gets stuck, and all acknowledged
 /// records are read, however often clients are replaced.
 #[test]
 fn clients_that_come_and_go_see_no_harm() -> Result<()> {
@@ -34,7 +34,7 @@ fn clients_that_come_and_go_see_no_harm() -> Result<()> {
         workload.wait_progress(100)?;
     }
     let stuck = workload.silent_for(STUCK);
-    ensure!(stuck.is_empty(), "{stuck:?} had nothing to do for {STUCK:?}");
+    ensure!(stuck.is_empty(), "{stuck:?} made no progress for {STUCK:?}");
     is_clean(&workload.finish()?, &[])?;
     cluster.stop()
 }

@@ -1,4 +1,4 @@
-//! Group members with automatic commits, while their coordinator is killed.
+//! Group members that auto-commit while their coordinator is killed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 /// The shortest session timeout that a broker allows.
 const SESSION: Duration = Duration::from_secs(6);
 
-/// The offsets that a group has seen, over all its members.
+/// The offsets that a group has seen, across all its members.
 #[derive(Default)]
 struct Seen {
     /// Offsets after the last completed poll.
@@ -35,8 +35,7 @@ fn client(cluster: &Cluster) -> Result<Client> {
     Ok(Client::new(options))
 }
 
-/// Reads until it is told to stop, and then disappears without leaving the group. Checks the committed offsets after
-/// each poll.
+/// Consumes until `stop` is set, then exits without leaving the group. Checks the committed offsets after each poll.
 async fn read(client: Client, seen: &mut Seen, stop: &AtomicBool, looks: &AtomicU64) -> Result<()> {
     let mut reading = ConsumerOptions::default();
     reading.reset = Some(OffsetSpec::Earliest);
@@ -52,17 +51,24 @@ async fn read(client: Client, seen: &mut Seen, stop: &AtomicBool, looks: &Atomic
         let Ok(records) = member.poll(Duration::from_millis(200)).await else { continue };
         for record in records {
             let next = seen.polled.entry(record.partition).or_default();
-            ensure!(record.offset <= *next, "{next} was passed over: {}", record.offset);
+            ensure!(
+                record.offset <= *next,
+                "offset {next} was skipped: received {}",
+                record.offset
+            );
             *next = record.offset.next().max(*next);
         }
         for ((_, partition), committed) in admin.group_offsets(GROUP).await? {
             let (polled, before) =
                 (seen.polled.get(&partition), seen.committed.insert(partition, committed.offset));
             let committed = committed.offset;
-            ensure!(Some(&committed) <= polled, "{committed} is committed, {polled:?} was polled");
+            ensure!(
+                Some(&committed) <= polled,
+                "committed offset {committed} is beyond the polled offset {polled:?}"
+            );
             ensure!(
                 before <= Some(committed),
-                "{committed} is committed, before it was {before:?}"
+                "committed offset went back to {committed} from {before:?}"
             );
             looks.fetch_add(1, Ordering::Relaxed);
         }
@@ -70,7 +76,7 @@ async fn read(client: Client, seen: &mut Seen, stop: &AtomicBool, looks: &Atomic
     Ok(())
 }
 
-/// J33: an automatic commit never exceeds the offsets of the last completed poll, and never goes back. So the next
+/// J33: an auto-commit never exceeds the offsets of the last completed poll, and never moves backwards, so the next
 /// member skips no records.
 #[test]
 fn no_more_is_committed_than_was_polled() -> Result<()> {
@@ -95,7 +101,7 @@ fn no_more_is_committed_than_was_polled() -> Result<()> {
                 let offsets = cluster.partitions("__consumer_offsets")?;
                 let hash = ottla_types::java_string_hash(GROUP).unsigned_abs();
                 let place = usize::try_from(hash)? % offsets.len();
-                let coordinator = offsets[place].leader.context("a coordinator")?;
+                let coordinator = offsets[place].leader.context("no coordinator")?;
                 cluster.kill9(coordinator)?;
                 look(20)?;
                 cluster.start_node(coordinator)?;

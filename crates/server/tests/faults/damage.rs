@@ -1,4 +1,4 @@
-//! Files that are damaged on disk, on one of three nodes.
+//! On-disk file corruption on one of three nodes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,18 +12,19 @@ use crate::{TOPIC, is_clean, leader, replicas_are_equal};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// Kinds of damage.
+/// Kinds of corruption.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     /// One bit in the middle is flipped.
     Flip,
-    /// The second half is cut off.
+    /// The file is truncated to half its length.
     Halve,
-    /// Two pieces are swapped.
+    /// Two chunks are swapped.
     Swap,
 }
 
-/// The damage in each partition: the end of a file name, whether it is the first or the last such file, and the kind.
+/// The corruption for each partition: the file name suffix, whether to pick the first matching file or the last, and
+/// the kind.
 const DAMAGES: [(&str, bool, Change); 8] = [
     (".log", true, Change::Flip),
     (".log", true, Change::Halve),
@@ -37,7 +38,7 @@ const DAMAGES: [(&str, bool, Change); 8] = [
 
 fn change(path: &Path, change: Change) -> Result<()> {
     let mut content = std::fs::read(path).with_context(|| path.display().to_string())?;
-    // Preallocated zeros at the end do not count.
+    // Ignore preallocated zeros at the end.
     let written = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let half = written / 2;
     ensure!(0 < half, "{} is empty", path.display());
@@ -58,7 +59,7 @@ pub(crate) fn data(cluster: &Cluster, node: u64) -> PathBuf {
     Path::new(cluster.of(node)["folder"].as_str().unwrap_or_default()).join("data")
 }
 
-/// The files in a folder whose names end with `end`, in order.
+/// The files in a directory whose names end with `end`, sorted.
 pub(crate) fn files(folder: &Path, end: &str) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
@@ -67,18 +68,18 @@ pub(crate) fn files(folder: &Path, end: &str) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Damages one file in each partition of a node that does not run.
+/// Corrupts one file in each partition of a stopped node.
 fn damage(cluster: &Cluster, node: u64) -> Result<()> {
     for (partition, (end, first, how)) in DAMAGES.into_iter().enumerate() {
         let mut found = files(&data(cluster, node).join(format!("{TOPIC}-{partition}")), end)?;
         let file = if first { found.drain(..).next() } else { found.pop() };
-        let file = file.with_context(|| format!("no {end} in partition {partition}"))?;
+        let file = file.with_context(|| format!("no {end} file in partition {partition}"))?;
         change(&file, how)?;
     }
     Ok(())
 }
 
-/// Whether a node has scrubbed all its closed segments without findings.
+/// Whether a node has scrubbed all its closed segments and found no corruption.
 fn is_whole(cluster: &Cluster, node: u64) -> bool {
     let Ok(text) = cluster.get(node, "/scrub") else { return false };
     let Ok(seen) = serde_json::from_str::<Value>(&text) else { return false };
@@ -90,8 +91,8 @@ fn is_whole(cluster: &Cluster, node: u64) -> bool {
     whole.len() == DAMAGES.len() && whole.into_iter().all(|whole| whole)
 }
 
-/// J26: flipped bits, truncated files and swapped pieces, in all kinds of files of one node after a crash, and of
-/// another one after a clean stop. No record is lost, and the replicas are equal in the end.
+/// J26: flipped bits, truncated files and swapped chunks in all kinds of files, on one node after a crash and on
+/// another after a clean shutdown. No record is lost, and the replicas end up identical.
 #[test]
 fn a_damaged_replica_is_mended_from_the_others() -> Result<()> {
     let cluster =
@@ -117,7 +118,7 @@ fn a_damaged_replica_is_mended_from_the_others() -> Result<()> {
         workload.wait_progress(60)?;
         cluster.start_node(node)?;
         cluster.wait_ready()?;
-        wait_until("the node to be whole", LIMIT, || is_whole(&cluster, node))
+        wait_until("a scrub without findings", LIMIT, || is_whole(&cluster, node))
             .with_context(|| cluster.get(node, "/scrub").unwrap_or_default())?;
         cluster.wait_in_sync(TOPIC)?;
     }
@@ -125,8 +126,8 @@ fn a_damaged_replica_is_mended_from_the_others() -> Result<()> {
     replicas_are_equal(cluster)
 }
 
-/// J26: the leader's log is damaged, and a new replica cannot fetch past that point. Another broker takes over the
-/// leadership, and both are repaired from there.
+/// J26: the leader's log is corrupt, and a new replica cannot fetch past that point. Another broker becomes leader, and
+/// both replicas are repaired from it.
 #[test]
 fn a_damaged_leader_makes_way_for_a_whole_replica() -> Result<()> {
     let cluster = crate::cluster(3, &["ottla.scrub.bytes.per.second=0"])?;

@@ -10,10 +10,11 @@ use crate::damage::data;
 use crate::workload::{Load, Workload};
 use crate::{TOPIC, is_clean, replicas_are_equal};
 
-/// How long to wait until a node makes such a system call.
+/// How long to wait for a node to make the targeted system call.
 const CALL: Duration = Duration::from_secs(8);
 
-/// Frequent checkpoints, segments with preallocated space that is cut off in the end, and immediate deletions.
+/// Configs that exercise every kind of disk call: frequent checkpoints, preallocated segments that are trimmed later,
+/// and immediate deletions.
 const BUSY: [&str; 5] = [
     "log.preallocate=true",
     "metadata.log.max.record.bytes.between.snapshots=2000",
@@ -25,14 +26,14 @@ const BUSY: [&str; 5] = [
 /// EIO and ENOSPC.
 const ERRORS: [i32; 2] = [5, 28];
 
-/// Checks with `ottla log verify`, on a node that does not run, that the segments of a partition do not overlap.
+/// Runs `ottla log verify` on a stopped node, to check that the segments of a partition do not overlap.
 fn is_whole(cluster: &Cluster, node: u64) -> Result<()> {
     let folder = data(cluster, node).display().to_string();
     cluster.ottla(&["log", "verify", &folder], "").map(drop)
 }
 
-/// J16: each kind of disk access fails once, with either error, at any time. The node ends, or continues if it can, and
-/// starts again. No node votes twice, no record is lost, and each log is intact.
+/// J16: each kind of disk call fails once, with either error, at a random time. The node either continues, or exits and
+/// is restarted. No node votes twice, no record is lost, and every log is intact.
 #[test]
 fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
     let seed = seed(1);
@@ -52,7 +53,7 @@ fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
         let mut calls = DiskCall::ALL.to_vec();
         random.shuffle(&mut calls);
         if rounds == 0 {
-            // Three of them, or all with `OTTLA_CASES`, which also says how often.
+            // Three kinds by default; `OTTLA_CASES` selects all kinds and sets the number of rounds.
             calls.truncate(3);
         }
         for call in calls {
@@ -60,8 +61,8 @@ fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
             let node = 1 + random.below(3);
             let error = io::Error::from_raw_os_error(ERRORS[random.index(ERRORS.len())]);
             let what = format!("node {node}, {call:?}: {error}");
-            let pid = cluster.pid(node).context("a node that runs")?;
-            // Calls that succeed before the failing one; fewer for rare kinds.
+            let pid = cluster.pid(node).context("node is not running")?;
+            // The number of calls that succeed before the failing call; fewer for rare kinds.
             let skipped = match call {
                 DiskCall::Write | DiskCall::Sync | DiskCall::Open => random.below(40),
                 DiskCall::Resize | DiskCall::Rename => random.below(2),

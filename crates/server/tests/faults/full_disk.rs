@@ -1,4 +1,4 @@
-//! The disk of one node is full for a while.
+//! One node's disk is temporarily full.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -15,12 +15,12 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The node whose disk is small.
 const NODE: u64 = 2;
 
-/// In its log once the disk is full, for records or for metadata.
+/// Appears in the node's log once the disk is full, whether a record or a metadata write failed.
 const SIGN: &str = "No space left on device";
 
-/// Moves the data of a node to a small disk; none where nothing can be mounted.
+/// Moves a node's data to a small disk; `None` if mounting is not possible here.
 fn move_data(cluster: &Cluster) -> Result<Option<SmallDisk>> {
-    let folder = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("a folder")?);
+    let folder = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("no node directory")?);
     let (data, before) = (folder.join("data"), folder.join("before"));
     cluster.stop_node(NODE)?;
     std::fs::rename(&data, &before)?;
@@ -28,41 +28,46 @@ fn move_data(cluster: &Cluster) -> Result<Option<SmallDisk>> {
     let disk = SmallDisk::mount(&data, 64);
     let mut copy = std::process::Command::new("cp");
     copy.arg("-a").arg(before.join(".")).arg(&data);
-    ensure!(copy.status()?.success(), "the data were not copied");
+    ensure!(copy.status()?.success(), "failed to copy the data");
     cluster.start_node(NODE)?;
     Ok(disk)
 }
 
-/// Takes all free space; returns the file that has it.
+/// Consumes all free space, and returns the ballast file.
 fn fill(disk: &SmallDisk) -> Result<PathBuf> {
     let ballast = disk.path().join("ballast");
     let filled = std::io::copy(&mut std::io::repeat(1), &mut File::create(&ballast)?);
-    ensure!(filled.is_err(), "the disk has no end");
+    ensure!(filled.is_err(), "the disk did not fill up");
     Ok(ballast)
 }
 
-/// The other replicas take over from a node with a full disk. It rejoins without a restart, and nothing is lost.
+/// The other replicas take over from a node with a full disk. The node rejoins without a restart, and no record is
+/// lost.
 #[test]
 fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
     let cluster = cluster_apart(3, 1)?;
     create(&cluster, 3, 3)?;
     let Some(disk) = move_data(&cluster)? else {
-        eprintln!("SKIPPED a node without room: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        eprintln!(
+            "SKIPPED node with a full disk: a tmpfs cannot be mounted here (CI: {})",
+            is_ci()
+        );
         return cluster.stop();
     };
     cluster.wait_ready()?;
     cluster.wait_in_sync(TOPIC)?;
-    // It must lead one of the partitions again, and follow in others.
+    // The node must lead one of the partitions again, and follow the others.
     cluster.ottla(&["partition", "elect", TOPIC], "")?;
     let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(60)?;
     let ballast = fill(&disk)?;
-    let log = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("a folder")?).join("log");
-    wait_until("the node to miss room", LIMIT, || {
+    let log = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("no node directory")?)
+        .join("log");
+    wait_until("the node to run out of space", LIMIT, || {
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains(SIGN))
     })?;
-    wait_until("the others to take over", LIMIT, || {
+    wait_until("the other replicas to take over", LIMIT, || {
         let seen = cluster.partitions(TOPIC).unwrap_or_default();
         seen.len() == 3 && seen.iter().all(|it| it.leader.is_some() && !it.isr.contains(&NODE))
     })?;
@@ -74,12 +79,16 @@ fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
     cluster.stop()
 }
 
-/// The high watermark stands still below `min.insync.replicas`, so it cannot show that the follower has all records.
+/// The high watermark does not advance while the ISR is below `min.insync.replicas`, so it cannot show that the
+/// follower is caught up.
 #[test]
 fn a_full_leader_hands_over_below_min_insync_replicas() -> Result<()> {
     let cluster = cluster_apart(3, 1)?;
     let Some(disk) = move_data(&cluster)? else {
-        eprintln!("SKIPPED a full leader: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        eprintln!(
+            "SKIPPED leader with a full disk: a tmpfs cannot be mounted here (CI: {})",
+            is_ci()
+        );
         return cluster.stop();
     };
     cluster.wait_ready()?;
@@ -92,9 +101,11 @@ fn a_full_leader_hands_over_below_min_insync_replicas() -> Result<()> {
             && state().is_some_and(|it| it.leader == Some(NODE))
     })?;
     cluster.stop_node(3)?;
-    wait_until("a smaller ISR", LIMIT, || state().is_some_and(|it| it.isr.len() == 2))?;
+    wait_until("the ISR to shrink", LIMIT, || state().is_some_and(|it| it.isr.len() == 2))?;
     let produce = ["--timeout", "2", "produce", TOPIC, "--acks", "1"];
-    wait_until("a record", LIMIT, || cluster.ottla(&produce, "uncommitted").is_ok())?;
+    wait_until("a record to be acknowledged", LIMIT, || {
+        cluster.ottla(&produce, "uncommitted").is_ok()
+    })?;
     fill(&disk)?;
     wait_until("the follower to take over", LIMIT, || {
         cluster.ottla(&produce, &"x".repeat(100_000)).is_ok()

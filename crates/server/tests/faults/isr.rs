@@ -1,5 +1,4 @@
-//! Partitions with fewer replicas in sync than they should have: which records are acknowledged, and which replica may
-//! lead afterwards.
+//! Under-replicated partitions: which records are acknowledged, and which replica may become leader afterwards.
 
 use std::time::Duration;
 
@@ -9,12 +8,12 @@ use ottla_testkit::{Cluster, ottla_at, wait_until};
 use crate::workload::{Load, Workload};
 use crate::{TOPIC, create, is_clean, leader, records_of, replicas_are_equal};
 
-/// Longest wait until the controller has noticed a change.
+/// How long to wait for the controller to notice a change.
 const LIMIT: Duration = Duration::from_secs(60);
 
 const LOAD: Load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 1 };
 
-/// Three brokers, and a separate controller that the faults do not affect.
+/// Three brokers, and a dedicated controller that the faults do not affect.
 fn apart() -> Result<Cluster> {
     crate::cluster_apart(3, 1)
 }
@@ -26,8 +25,8 @@ fn wait_isr(cluster: &Cluster, asked: u64, isr: &[u64]) -> Result<()> {
     })
 }
 
-/// J01: a leader that is the only replica in sync acknowledges no records. After its death no replica becomes leader
-/// that lacks records.
+/// J01: a leader that is the only in-sync replica acknowledges no records. After it is killed, no replica with missing
+/// records becomes leader.
 #[test]
 fn a_leader_alone_promises_nothing() -> Result<()> {
     let cluster = apart()?;
@@ -35,27 +34,30 @@ fn a_leader_alone_promises_nothing() -> Result<()> {
     let workload = Workload::start(&cluster, TOPIC, LOAD)?;
     workload.wait_progress(60)?;
     let led = leader(&cluster)?;
-    // It can still reach the controller and its clients.
+    // The leader can still reach the controller and its clients.
     for other in (1..=3).filter(|node| *node != led) {
         cluster.order(&format!("cut/{led}/{other}"))?;
     }
     wait_isr(&cluster, led, &[led])?;
     let before = workload.acked();
     let alone = ["--timeout", "3", "produce", TOPIC, "--acks", "all"];
-    ensure!(cluster.ottla(&alone, "0\n").is_err(), "one replica was enough");
-    ensure!(workload.acked() == before, "one replica was enough");
+    ensure!(
+        cluster.ottla(&alone, "0\n").is_err(),
+        "a write was acknowledged with one in-sync replica"
+    );
+    ensure!(workload.acked() == before, "a write was acknowledged with one in-sync replica");
     cluster.kill9(led)?;
     cluster.order("heal")?;
     cluster.start_node(led)?;
     workload.wait_progress(60)?;
     cluster.wait_in_sync(TOPIC)?;
-    // The test has sent one record itself, which the history does not know.
+    // The test itself has sent one record, which is not in the history.
     is_clean(&workload.finish()?, &[ottla_history::Anomaly::Phantom])?;
     cluster.stop()
 }
 
-/// J02: the replicas stop one after the other and return in the same order. The one that stopped first lacks records
-/// and must not lead.
+/// J02: the replicas stop one after the other and restart in the same order. The replica that stopped first is missing
+/// records and must not become leader.
 #[test]
 fn the_last_replica_standing_is_waited_for() -> Result<()> {
     let cluster = apart()?;
@@ -65,7 +67,7 @@ fn the_last_replica_standing_is_waited_for() -> Result<()> {
     let last = leader(&cluster)?;
     let (first, second) = (last % 3 + 1, (last + 1) % 3 + 1);
     cluster.kill9(first)?;
-    wait_until("the first to be missed", LIMIT, || {
+    wait_until("the first replica to leave the ISR", LIMIT, || {
         cluster.partitions(TOPIC).is_ok_and(|partitions| partitions[0].isr.len() == 2)
     })?;
     workload.wait_progress(60)?;
@@ -100,7 +102,7 @@ fn a_follower_ahead_of_its_leader_goes_back() -> Result<()> {
     }
     cluster.kill9(led)?;
     others.iter().try_for_each(|node| cluster.start_node(*node))?;
-    let elected = wait_until("a leader that lacks something", LIMIT, || {
+    let elected = wait_until("an out-of-sync replica to become leader", LIMIT, || {
         let elect = ["partition", "elect", TOPIC, "--unclean", "--yes"];
         let _ = cluster.ottla(&elect, "");
         cluster.partitions(TOPIC).is_ok_and(|it| it[0].leader.is_some_and(|now| now != led))
@@ -111,11 +113,11 @@ fn a_follower_ahead_of_its_leader_goes_back() -> Result<()> {
     cluster.wait_ready()?;
     cluster.wait_in_sync(TOPIC)?;
     let read = records_of(&cluster)?;
-    ensure!(read == 30, "{read} records are there, of 10 and 20 that a leader of today knows");
+    ensure!(read == 30, "read {read} records, expected the 10 + 20 that the current leader has");
     replicas_are_equal(cluster)
 }
 
-/// J15: replicas move from broker to broker while brokers are killed.
+/// J15: partitions are reassigned while brokers are killed.
 #[test]
 fn replicas_move_while_brokers_die() -> Result<()> {
     let cluster = crate::cluster(4, &[])?;
@@ -130,7 +132,7 @@ fn replicas_move_while_brokers_die() -> Result<()> {
         cluster.start_node(victim)?;
         cluster.wait_ready()?;
         let wanted: Vec<u64> = brokers.split(',').filter_map(|id| id.parse().ok()).collect();
-        wait_until("the replicas to have moved", LIMIT, || {
+        wait_until("the reassignment to complete", LIMIT, || {
             let there = |mut ids: Vec<u64>| {
                 ids.sort_unstable();
                 ids == wanted

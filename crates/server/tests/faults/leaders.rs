@@ -1,4 +1,4 @@
-//! Leaders that stop, return, or do not know that they have lost the leadership.
+//! Leaders that stop, restart, or are unaware that they have been deposed.
 
 use anyhow::Result;
 use ottla_history::Anomaly;
@@ -6,11 +6,11 @@ use ottla_history::Anomaly;
 use crate::workload::{Load, Workload};
 use crate::{TOPIC, is_clean, leader, replicas_are_equal, three};
 
-/// Acknowledged records that show that the cluster works.
+/// The number of acknowledged records that shows that the cluster is making progress.
 const SOME: u64 = 60;
 
-/// J05: a leader that was suspended while another one took over acknowledges no more records. J12: records that a
-/// consumer has read remain, even if some producers use acks=1.
+/// J05: a leader that was paused while another broker took over acknowledges no more records. J12: records that a
+/// consumer has read are never lost, even if some producers use acks=1.
 #[test]
 fn a_leader_that_missed_its_end_acknowledges_nothing() -> Result<()> {
     let cluster = three(2)?;
@@ -32,8 +32,8 @@ fn a_leader_that_missed_its_end_acknowledges_nothing() -> Result<()> {
     cluster.stop()
 }
 
-/// J23: the leader changes after a few records and after none, and all replicas are equal in the end. J29: the topic
-/// and its records are there after each node was killed more than once.
+/// J23: the leader changes after a few records or none, and all replicas end up identical. J29: the topic and its
+/// records survive each node being killed more than once.
 #[test]
 fn replicas_are_equal_after_quick_changes_of_leaders() -> Result<()> {
     let cluster = three(1)?;

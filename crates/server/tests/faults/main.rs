@@ -1,14 +1,14 @@
-//! Checks the guarantees for clients while real nodes are killed, suspended and cut off from each other.
+//! Checks the client-visible guarantees while real nodes are killed, paused and partitioned from each other.
 //!
-//! Every test ends by reading all records, and with a check by crate `history` or, in [`combined`], by its own checker.
-//! J01 and so on are rows of the checklist of anomalies in docs/testing.md.
+//! Every test ends by reading all records and checking them with the `history` crate or, in [`combined`], with that
+//! module's checker. J01 and so on are rows of the anomaly checklist in docs/testing.md.
 
-#![allow(clippy::print_stderr, reason = "shows what happened when a run has failed")]
+#![allow(clippy::print_stderr, reason = "prints diagnostics for failed runs")]
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::or_fun_call,
-    reason = "helpers of tests fail as tests do"
+    reason = "test helpers panic on unexpected results"
 )]
 
 mod clients;
@@ -33,10 +33,10 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_history::{Anomaly, Report};
 use ottla_testkit::{Cluster, use_binary};
 
-/// The topic of all tests.
+/// The topic that all tests use.
 const TOPIC: &str = "facts";
 
-/// Settings by which a cluster notices soon that a node is down.
+/// Configs that let a cluster detect a failed node quickly.
 const SOON: [&str; 4] = [
     "min.insync.replicas=2",
     "broker.session.timeout.ms=3000",
@@ -47,7 +47,7 @@ const SOON: [&str; 4] = [
 /// Environment variable with the path from `cargo xtask faults --binary`.
 const BINARY_VARIABLE: &str = "OTTLA_FAULTS_BINARY";
 
-/// The binary that belongs to these tests, unless another was asked for.
+/// The binary built with these tests, unless another was requested.
 fn binary_under_test() -> PathBuf {
     std::env::var_os(BINARY_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_ottla").into()).into()
 }
@@ -61,19 +61,19 @@ fn cluster(nodes: u32, more: &[&str]) -> Result<Cluster> {
     Cluster::start(nodes, &[&SOON, more].concat())
 }
 
-/// A cluster with one node for each of these folders, which has its data.
+/// A cluster with one node for each of these data directories.
 fn cluster_on(disks: &[&Path]) -> Result<Cluster> {
     binary();
     Cluster::start_on(disks, &SOON)
 }
 
-/// A cluster with separate brokers and controllers.
+/// A cluster with dedicated controllers.
 fn cluster_apart(brokers: u32, controllers: u32) -> Result<Cluster> {
     binary();
     Cluster::start_apart(brokers, controllers, &SOON)
 }
 
-/// Creates the topic with so many partitions and replicas.
+/// Creates the topic with the given partition count and replication factor.
 fn create(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()> {
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
     let create =
@@ -96,7 +96,7 @@ fn leader(cluster: &Cluster) -> Result<u64> {
     })
 }
 
-/// Prints the report, and fails if it has other anomalies than the allowed ones.
+/// Prints the report, and fails if it contains any anomaly that is not allowed.
 fn is_clean(report: &Report, allowed: &[Anomaly]) -> Result<()> {
     eprintln!("{report}");
     ensure!(report.is_clean_but_for(allowed), "{report}");
@@ -130,16 +130,17 @@ fn replicas_are_equal(cluster: Cluster) -> Result<()> {
             cluster.ottla(&[&["metadata", "hash", &data, "-o", "json"], more].concat(), "")?;
         anyhow::Ok(serde_json::from_str::<serde_json::Value>(&text)?)
     };
-    let ends =
-        brokers.iter().map(|node| hash(*node, &[])?["end_offset"].as_u64().context("an end"));
-    let last = ends.collect::<Result<Vec<_>>>()?.into_iter().min().context("a broker")?;
+    let ends = brokers
+        .iter()
+        .map(|node| hash(*node, &[])?["end_offset"].as_u64().context("no end offset"));
+    let last = ends.collect::<Result<Vec<_>>>()?.into_iter().min().context("no brokers")?;
     let hashes = brokers.iter().map(|node| hash(*node, &["--offset", &last.to_string()]));
     let hashes = hashes.collect::<Result<Vec<_>>>()?;
-    ensure!(hashes.iter().all(|hash| *hash == hashes[0]), "metadata differ: {hashes:?}");
+    ensure!(hashes.iter().all(|hash| *hash == hashes[0]), "metadata hashes differ: {hashes:?}");
     cluster.stop()
 }
 
-/// The content of all segments of a partition.
+/// The concatenated segments of a partition.
 fn log_of(folder: &str) -> Result<Vec<u8>> {
     let entries = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
     let mut files = entries.collect::<std::io::Result<Vec<_>>>()?;

@@ -1,4 +1,4 @@
-//! Committed metadata survives pauses and crashes of the quorum's members.
+//! Committed metadata survives pauses and crashes of quorum voters.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use ottla_testkit::{Cluster, ottla_at, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// J30: two of five controllers are suspended, and the other three commit a record. One of those three is killed and
-/// restarted, and then the other two are suspended. Only the killed one can have the record, and it does.
+/// J30: two of five controllers are paused, and the other three commit a record. One of those three is killed and
+/// restarted, and the other two are paused. The restarted controller is then the only running voter that can have the
+/// record, and it must have it.
 #[test]
 fn one_member_is_enough_to_remember_what_was_agreed() -> Result<()> {
     let cluster = crate::cluster(5, &[])?;
@@ -16,14 +17,14 @@ fn one_member_is_enough_to_remember_what_was_agreed() -> Result<()> {
     cluster.stop()
 }
 
-/// The same for any way to `end` a node that can be started again afterwards.
+/// Runs the J30 scenario, using `end` to take a node down in a way that allows a restart.
 pub(crate) fn only_one_remembers(cluster: &Cluster, end: impl Fn(u64) -> Result<()>) -> Result<()> {
     for node in [1, 2] {
         cluster.pause(node)?;
     }
     let awake = [3, 4, 5].map(|node| cluster.bootstrap_of(node)).join(",");
     let create = |name: &str| ottla_at(&awake, &["topic", "create", name], "");
-    // The leader may be one of the suspended nodes, so this is retried.
+    // The leader may be one of the paused nodes, so this is retried.
     wait_until("the topic to be created", LIMIT, || create("agreed").is_ok())?;
     end(3)?;
     for node in [4, 5] {
@@ -38,11 +39,11 @@ pub(crate) fn only_one_remembers(cluster: &Cluster, end: impl Fn(u64) -> Result<
         listed.is_ok_and(|text| text.contains("agreed"))
     };
     for node in [1, 2, 3] {
-        wait_until("the topic on those that were away", LIMIT, || has(node))?;
+        wait_until("the topic to appear on the resumed nodes", LIMIT, || has(node))?;
     }
     // The topic still exists, so it cannot be created again.
     let again = ottla_at(cluster.bootstrap_of(1), &["topic", "create", "agreed"], "");
-    let said = format!("{:#}", again.err().context("it could be created again")?);
+    let said = format!("{:#}", again.err().context("the topic was created a second time")?);
     ensure!(said.contains("already exists"), "{said}");
     Ok(())
 }

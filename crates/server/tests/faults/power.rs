@@ -1,7 +1,7 @@
-//! Power failures: everything that a node had not synced is lost.
+//! Power failures: a node loses all unsynced data.
 //!
-//! The simplest tests truncate the files of a killed node to its recovery point. Real power cuts of a file system need
-//! root; `cargo xtask power-cuts` runs them.
+//! The simplest tests truncate a killed node's files to its recovery point. Real power cuts on a file system need root;
+//! `cargo xtask power-cuts` runs them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,10 +17,10 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 const LOAD: Load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 1 };
 
-/// Truncates the only partition of the topic to what a killed node had synced; returns the number of removed bytes.
+/// Truncates the topic's only partition to a killed node's recovery point; returns the number of bytes removed.
 fn lose_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
     let data = data(cluster, node);
-    // A node that was killed soon after its start has not written the file.
+    // A node that was killed soon after startup has not written the file yet.
     let points = std::fs::read_to_string(data.join("recovery-point-offset-checkpoint"));
     let points = points.unwrap_or_default();
     let point = points.lines().find_map(|line| line.strip_prefix(&format!("{TOPIC} 0 ")));
@@ -29,7 +29,7 @@ fn lose_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
     let [log] = &logs[..] else { anyhow::bail!("{logs:?}") };
     let content = std::fs::read(log)?;
     let mut kept = 0;
-    // Each batch starts with its base offset and its length, which counts from there.
+    // Each batch starts with its base offset and the length of the rest of the batch.
     while let Some(head) = content.get(kept..kept + 12) {
         let offset = u64::from_be_bytes(head[..8].try_into()?);
         let len = usize::try_from(u32::from_be_bytes(head[8..].try_into()?))?;
@@ -43,9 +43,9 @@ fn lose_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
     Ok(written.saturating_sub(kept))
 }
 
-/// J02: the replicas are cut off one after the other, and the last one in sync has a power failure with unsynced
+/// J02: the replicas are partitioned off one after the other, and the last in-sync replica loses power with unsynced
 /// records. Whether it returns first or last, it does not become leader without all acknowledged records. The replica
-/// that was cut off last has them all.
+/// that was partitioned off last has them all.
 #[test]
 fn the_last_replica_standing_loses_its_power() -> Result<()> {
     let cluster = crate::cluster_apart(3, 1)?;
@@ -58,7 +58,7 @@ fn the_last_replica_standing_loses_its_power() -> Result<()> {
         let last = leader(&cluster)?;
         for (node, left) in [(last % 3 + 1, 2), ((last + 1) % 3 + 1, 1)] {
             cluster.order(&format!("cut/{node}"))?;
-            wait_until("it to be missed", LIMIT, || {
+            wait_until("the replica to leave the ISR", LIMIT, || {
                 let seen = cluster.partitions_at(cluster.bootstrap_of(last), TOPIC);
                 seen.is_ok_and(|partitions| partitions[0].isr.len() == left)
             })?;
@@ -68,7 +68,7 @@ fn the_last_replica_standing_loses_its_power() -> Result<()> {
         }
         cluster.kill9(last)?;
         let lost = lose_unsynced(&cluster, last)?;
-        ensure!(0 < lost, "everything was synced");
+        ensure!(0 < lost, "there were no unsynced records");
         if comes_first {
             cluster.start_node(last)?;
             wait_until("the node to be ready", LIMIT, || cluster.is_ready(last))?;
@@ -86,8 +86,8 @@ fn the_last_replica_standing_loses_its_power() -> Result<()> {
     cluster.stop()
 }
 
-/// Without fsync the checkpointed high watermark is ahead of the disk. A replica that is shorter after a power cut is not
-/// reported as lost; after a mere kill it is.
+/// Without fsync, the checkpointed high watermark is ahead of the data on disk. A log that is shorter after a power cut
+/// is not reported as data loss; after a plain kill it is.
 #[test]
 fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
     crate::binary();
@@ -97,14 +97,17 @@ fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
     cluster.ottla(&["produce", TOPIC, "--acks", "all"], "one\ntwo\n")?;
     for node in 1..=3 {
         let checkpoint = data(&cluster, node).join("replication-offset-checkpoint");
-        wait_until("the high watermark's checkpoint", LIMIT, || {
+        wait_until("the high watermark checkpoint", LIMIT, || {
             std::fs::read_to_string(&checkpoint)
                 .is_ok_and(|it| it.contains(&format!("{TOPIC} 0 2")))
         })?;
     }
     (1..=3).try_for_each(|node| cluster.pause(node))?;
     (1..=3).try_for_each(|node| cluster.kill9(node))?;
-    ensure!(0 < lose_unsynced(&cluster, 1)? && 0 < lose_unsynced(&cluster, 2)?, "all was synced");
+    ensure!(
+        0 < lose_unsynced(&cluster, 1)? && 0 < lose_unsynced(&cluster, 2)?,
+        "there were no unsynced records"
+    );
     std::fs::write(data(&cluster, 1).join("ottla-boot-id"), "an earlier boot")?;
     for (node, is_lost) in [(1, false), (2, true), (3, false)] {
         cluster.start_node(node)?;
@@ -117,30 +120,30 @@ fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
     cluster.stop()
 }
 
-/// A cluster whose nodes have a disk each, the power of which can be cut.
+/// A cluster in which each node has a disk whose power can be cut.
 struct Powered {
     cluster: Cluster,
     disks: Vec<CutDisk>,
 }
 
 impl Powered {
-    /// Starts so many nodes; none, with a message, if these tests are not enabled.
+    /// Starts the nodes, and returns them with the requested number of power cuts. Prints a message and returns `None`
+    /// if these tests are not enabled.
     fn start(nodes: u32) -> Result<Option<(Self, u64)>> {
         let Ok(cuts) = std::env::var("OTTLA_NODE_CUTS") else {
-            eprintln!(
-                "skipped: no node loses its power unless `cargo xtask power-cuts` asks for it"
-            );
+            eprintln!("skipped: node power cuts run only with `cargo xtask power-cuts`");
             return Ok(None);
         };
         let disks = (0..nodes).map(|_| CutDisk::create(CutFileSystem::Ext4));
-        let disks = disks.collect::<Result<Vec<_>>>().context("it takes root and loop devices")?;
+        let disks =
+            disks.collect::<Result<Vec<_>>>().context("this test needs root and loop devices")?;
         let paths: Vec<_> = disks.iter().map(CutDisk::path).collect();
         let paths: Vec<&Path> = paths.iter().map(AsRef::as_ref).collect();
         let cluster = crate::cluster_on(&paths)?;
         Ok(Some((Self { cluster, disks }, cuts.parse()?)))
     }
 
-    /// Cuts the power of all these nodes at practically the same moment.
+    /// Cuts the power of all these nodes at almost the same moment.
     fn cut(&self, nodes: &[u64]) -> Result<()> {
         nodes.iter().try_for_each(|node| self.cluster.pause(*node))?;
         nodes.iter().try_for_each(|node| self.disk(*node)?.cut())?;
@@ -156,7 +159,7 @@ impl Powered {
     }
 
     fn disk(&self, node: u64) -> Result<&CutDisk> {
-        self.disks.get(usize::try_from(node)? - 1).context("a disk")
+        self.disks.get(usize::try_from(node)? - 1).context("no disk for this node")
     }
 
     /// Stops the cluster first, because it uses the disks.
@@ -168,13 +171,14 @@ impl Powered {
     }
 }
 
-/// One node, two, or all at once have a power failure, as often as requested. All acknowledged records were synced.
+/// One, two or all nodes lose power at once, as often as requested. All acknowledged records must have been synced.
 #[test]
 fn nodes_that_lose_their_power_keep_what_was_acknowledged() -> Result<()> {
     cut_often(LOAD)
 }
 
-/// The same with many partitions, whose records are synced together and are only in a node's journal for a while.
+/// Power cuts with many partitions, whose records are group-committed and for a while are durable only in a node's
+/// journal.
 #[test]
 fn nodes_keep_what_many_partitions_acknowledged() -> Result<()> {
     cut_often(Load { producers: 24, partitions: 60, ..LOAD })
@@ -201,8 +205,8 @@ fn cut_often(load: Load) -> Result<()> {
     powered.stop()
 }
 
-/// J30: as for a member that is killed ([`crate::metadata`]), but with a power failure, so that the only copy of the
-/// committed record is on its disk.
+/// J30: the scenario of [`crate::metadata`] with a power cut instead of a kill, so that the only copy of the committed
+/// record is on the voter's disk.
 #[test]
 fn a_member_that_lost_its_power_remembers_what_was_agreed() -> Result<()> {
     let Some((powered, _)) = Powered::start(5)? else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Random faults at random times, also several at once: a few in the tests, more with `cargo xtask faults --kills N`.
+//! Random, possibly overlapping faults at random times: a few by default, more with `cargo xtask faults --kills N`.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use crate::{TOPIC, create, is_clean};
 /// Maximum number of records between two faults.
 const BETWEEN: u64 = 200;
 
-/// Longest duration of a fault during which no records are acknowledged.
+/// Maximum duration of a fault during which no records are acknowledged.
 const LASTS_MAX: Duration = Duration::from_secs(5);
 
-/// Maximum number of milliseconds that a sync takes longer on a slow disk.
+/// Maximum extra fsync latency of a slow disk, in milliseconds.
 const SLOWER_MAX: u64 = 300;
 
 /// Kinds of faults.
@@ -25,19 +25,20 @@ const SLOWER_MAX: u64 = 300;
 enum Fault {
     /// SIGKILL.
     Kill,
-    /// SIGSTOP, for a while.
+    /// SIGSTOP, followed later by SIGCONT.
     Stop,
-    /// The node is cut off from the others.
+    /// The node is partitioned from the others.
     Cut,
-    /// Each sync takes longer.
+    /// Each fsync is delayed.
     Slow,
     /// A rolling restart of all nodes.
     Roll,
-    /// Replicas and leaders move, while the next fault already happens.
+    /// A reassignment and a leader election, which overlap with the next fault.
     Move,
 }
 
-/// For each fault: the option of `cargo xtask faults` and the environment variable with its number, and the default.
+/// For each fault: the `cargo xtask faults` option and the environment variable that set its count, and the default
+/// count.
 const FAULTS: [(Fault, &str, &str, u64); 6] = [
     (Fault::Kill, "kills", "OTTLA_KILLS", 1),
     (Fault::Stop, "stops", "OTTLA_STOPS", 1),
@@ -89,7 +90,7 @@ fn random_faults_lose_nothing_and_repeat_nothing() -> Result<()> {
     cluster.stop()
 }
 
-/// Prints the faults and the results, and writes them to the file that `OTTLA_RECORD` names.
+/// Prints the faults and the results, and appends them to the file named by `OTTLA_RECORD`.
 fn record(run: &mut Value, report: &Report) -> Result<()> {
     run["acknowledged"] = json!(report.acked);
     run["unknown"] = json!(report.unknown);
@@ -104,18 +105,18 @@ fn record(run: &mut Value, report: &Report) -> Result<()> {
     Ok(())
 }
 
-/// Causes faults in a cluster while clients work.
+/// Injects faults into a cluster while clients are running.
 struct Chaos {
     cluster: Cluster,
     workload: Workload,
     random: Random,
     brokers: u64,
-    /// How often the leader of the quorum was chosen for a fault.
+    /// How often the quorum leader was chosen as the target of a fault.
     leaders: u64,
 }
 
 impl Chaos {
-    /// Causes all these faults, in random order.
+    /// Injects all these faults in random order.
     fn reign(&mut self, mut left: Vec<Fault>) -> Result<()> {
         self.random.shuffle(&mut left);
         while let Some(fault) = left.pop() {
@@ -141,8 +142,8 @@ impl Chaos {
         self.workload.wait_progress(BETWEEN)
     }
 
-    /// Causes these faults at the same time, each on another node. They last until the other nodes have accepted some
-    /// records, or end at once.
+    /// Injects these faults at the same time, each on a different node. They are healed either immediately or after the
+    /// other nodes have accepted some records.
     fn harm(&mut self, faults: &[Fault]) -> Result<()> {
         let mut nodes = self.cluster.ids();
         self.random.shuffle(&mut nodes);
@@ -180,9 +181,9 @@ impl Chaos {
         Ok(())
     }
 
-    /// A rolling restart, in which partitions may move.
+    /// Performs a rolling restart, during which partitions may be reassigned.
     fn roll(&mut self) -> Result<()> {
-        eprintln!("a rolling restart");
+        eprintln!("rolling restart");
         for node in self.cluster.ids() {
             self.workload.wait_progress(1 + self.random.below(BETWEEN))?;
             if self.random.once_in(3) {
@@ -197,12 +198,12 @@ impl Chaos {
         Ok(())
     }
 
-    /// Assigns the partitions to three random brokers, and asks for the preferred leaders.
+    /// Reassigns the partitions to three random brokers, and requests a preferred leader election.
     fn shuffle(&mut self) -> Result<()> {
         let mut brokers: Vec<String> = (1..=self.brokers).map(|id| id.to_string()).collect();
         self.random.shuffle(&mut brokers);
         brokers.truncate(3);
-        eprintln!("to {brokers:?}");
+        eprintln!("reassigning to {brokers:?}");
         let to = brokers.join(",");
         self.cluster.ottla(&["partition", "move", TOPIC, "--to", &to, "--no-wait"], "")?;
         // This may fail, because new replicas that are not in sync yet cannot lead.

@@ -1,4 +1,4 @@
-//! Damaged metadata on one node, and the repair by the steps in docs/quorum.md.
+//! Corrupt metadata on one node, repaired by following the steps in docs/quorum.md.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::{TOPIC, create, is_clean};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The partition directories of a node, and the bytes of their records.
+/// A node's partition directories, with the total size of their segments.
 fn partitions(cluster: &Cluster, node: u64) -> Result<BTreeMap<String, u64>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(data(cluster, node))? {
@@ -29,9 +29,9 @@ fn partitions(cluster: &Cluster, node: u64) -> Result<BTreeMap<String, u64>> {
     Ok(found)
 }
 
-/// Damages the newest snapshot in the middle: changes a byte, or truncates it there.
+/// Corrupts the newest snapshot by changing its middle byte or truncating it there.
 fn damage(folder: &Path, cut: bool) -> Result<()> {
-    let newest = files(folder, ".checkpoint")?.pop().context("a snapshot")?;
+    let newest = files(folder, ".checkpoint")?.pop().context("no snapshot")?;
     let mut content = std::fs::read(&newest)?;
     let half = content.len() / 2;
     if cut {
@@ -42,8 +42,8 @@ fn damage(folder: &Path, cut: bool) -> Result<()> {
     Ok(std::fs::write(newest, content)?)
 }
 
-/// J27: a node with a damaged metadata snapshot does not start, so it neither votes nor leads, and does not take its
-/// partitions for deleted ones. After its metadata is removed it gets it from the other nodes, and its partitions are
+/// J27: a node with a corrupt metadata snapshot refuses to start, so it neither votes nor leads, and does not treat its
+/// partitions as deleted. Once its metadata is removed, it fetches it from the other nodes, and its partitions are
 /// unchanged.
 #[test]
 fn a_node_without_its_metadata_keeps_its_partitions() -> Result<()> {
@@ -67,11 +67,14 @@ fn a_node_without_its_metadata_keeps_its_partitions() -> Result<()> {
         let before = partitions(&cluster, node)?;
         ensure!(before.len() > 3, "{before:?}");
         cluster.start_node(node)?;
-        wait_until("it to refuse", LIMIT, || cluster.pid(node).is_none())?;
-        ensure!(partitions(&cluster, node)? == before, "a node that refuses has changed something");
+        wait_until("the node to refuse to start", LIMIT, || cluster.pid(node).is_none())?;
+        ensure!(
+            partitions(&cluster, node)? == before,
+            "a node that refused to start modified its partitions"
+        );
         workload.wait_progress(60)?;
 
-        // The steps of docs/quorum.md for a static quorum.
+        // The steps in docs/quorum.md for a static quorum.
         let aside = data(&cluster, node).with_file_name("aside");
         std::fs::create_dir_all(&aside)?;
         for name in ["__cluster_metadata-0", "ottla-quorum.state", "ottla-quorum.wal"] {
@@ -79,8 +82,8 @@ fn a_node_without_its_metadata_keeps_its_partitions() -> Result<()> {
         }
         cluster.start_node(node)?;
         cluster.wait_ready()?;
-        // What was not committed when the node was killed is cut off first; then records follow.
-        wait_until("all partitions to be as long as before", LIMIT, || {
+        // Records that were uncommitted when the node was killed are truncated first; then it catches up.
+        wait_until("all partitions to reach their previous size", LIMIT, || {
             partitions(&cluster, node).is_ok_and(|after| {
                 let is_kept = |(name, size)| after.get(name).is_some_and(|now| size <= now);
                 before.iter().all(is_kept) && after.len() == before.len()
@@ -93,14 +96,14 @@ fn a_node_without_its_metadata_keeps_its_partitions() -> Result<()> {
     cluster.stop()
 }
 
-/// In a dynamic quorum a voter is a node together with a directory id. A node without its metadata gets a new directory
-/// id and must be added as a voter again; its partitions remain.
+/// In a dynamic quorum a voter is identified by its node id and directory id. A node that has lost its metadata gets a
+/// new directory id and must be added as a voter again; its partitions remain.
 #[test]
 fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
     let cluster = crate::cluster(3, &[])?;
     create(&cluster, 3, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
-    wait_until("every voter to have told where it listens", LIMIT, || {
+    wait_until("every voter to report its endpoints", LIMIT, || {
         cluster.ottla(&upgrade, "").is_ok()
     })?;
     let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
@@ -114,7 +117,7 @@ fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
     find_by_bootstrap_servers(&properties)?;
     let properties = properties.display().to_string();
 
-    // The steps of docs/quorum.md for a dynamic quorum.
+    // The steps in docs/quorum.md for a dynamic quorum.
     let aside = data.with_file_name("aside");
     std::fs::create_dir_all(&aside)?;
     for name in FORGOTTEN {
@@ -132,7 +135,7 @@ fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
     let kept = before.iter().all(|(name, size)| after.get(name).is_some_and(|now| size <= now));
     ensure!(kept && after.len() == before.len(), "{before:?}\n{after:?}");
     cluster.wait_in_sync(TOPIC)?;
-    // With its vote the quorum still works when another voter is killed.
+    // With the re-added voter, the quorum stays available when another voter is killed.
     cluster.kill9(3)?;
     wait_until("a topic to be created", LIMIT, || {
         ottla_at(cluster.bootstrap_of(1), &["topic", "create", "after"], "").is_ok()
@@ -143,7 +146,7 @@ fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
     cluster.stop()
 }
 
-/// The files of the metadata, and of the node's identity.
+/// The files that hold the metadata and the node's identity.
 const FORGOTTEN: [&str; 5] = [
     "__cluster_metadata-0",
     "ottla-quorum.state",
@@ -152,7 +155,7 @@ const FORGOTTEN: [&str; 5] = [
     "bootstrap.checkpoint",
 ];
 
-/// Replaces the static voters in the properties by bootstrap servers.
+/// Replaces the static voters in the properties file with bootstrap servers.
 fn find_by_bootstrap_servers(properties: &Path) -> Result<()> {
     let text = std::fs::read_to_string(properties)?;
     let changed = text.lines().map(|line| match line.strip_prefix("controller.quorum.voters=") {

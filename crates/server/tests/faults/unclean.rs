@@ -1,4 +1,4 @@
-//! Unclean elections in topics that allow them, and the return to the preferred leaders.
+//! Unclean leader elections in topics that allow them, and the return to the preferred leaders.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::replicas_are_equal;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Topics that allow unclean elections: before the last replica in sync is killed, after that, and never.
+/// Topics that enable unclean leader election before the last in-sync replica is killed, afterwards, and never.
 const TOPICS: [&str; 3] = ["early", "late", crate::TOPIC];
 
 fn partitions(cluster: &Cluster, topic: &str, all: impl Fn(Option<u64>) -> bool) -> bool {
@@ -31,9 +31,9 @@ fn produce(cluster: &Cluster, topic: &str, count: u32) -> Result<()> {
     Ok(())
 }
 
-/// The last replica in sync is killed, and has more records than the others. Topics that allow unclean elections get
-/// another leader; the others wait for a command. After its return the killed broker leads its preferred partitions
-/// again, without a command.
+/// The last in-sync replica, which has more records than the others, is killed. Topics that allow unclean elections get
+/// a new leader; the others wait for a manual election. After its restart, the killed broker automatically leads its
+/// preferred partitions again.
 #[test]
 fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()> {
     crate::binary();
@@ -56,7 +56,9 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
     let last = 2;
     [1, 3].iter().try_for_each(|node| cluster.kill9(*node))?;
     for topic in TOPICS {
-        wait_until("one leader", LIMIT, || partitions(&cluster, topic, |it| it == Some(last)))?;
+        wait_until("the last replica to lead all partitions", LIMIT, || {
+            partitions(&cluster, topic, |it| it == Some(last))
+        })?;
         produce(&cluster, topic, 100)?;
     }
     allow(&cluster, "early")?;
@@ -65,13 +67,16 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
 
     let led = |topic| partitions(&cluster, topic, |it| it.is_some_and(|it| it != last));
     let leaderless = |topic| partitions(&cluster, topic, |it| it.is_none());
-    wait_until("other leaders of the first topic", LIMIT, || led("early"))?;
-    ensure!(leaderless("late") && leaderless(crate::TOPIC), "that is not allowed there");
+    wait_until("new leaders for the first topic", LIMIT, || led("early"))?;
+    ensure!(
+        leaderless("late") && leaderless(crate::TOPIC),
+        "unclean election in a topic that disallows it"
+    );
     allow(&cluster, "late")?;
-    wait_until("other leaders of the second topic", LIMIT, || led("late"))?;
-    ensure!(leaderless(crate::TOPIC), "that is not allowed there");
+    wait_until("new leaders for the second topic", LIMIT, || led("late"))?;
+    ensure!(leaderless(crate::TOPIC), "unclean election in a topic that disallows it");
     cluster.ottla(&["partition", "elect", crate::TOPIC, "--unclean", "--yes"], "")?;
-    wait_until("other leaders of the third topic", LIMIT, || led(crate::TOPIC))?;
+    wait_until("new leaders for the third topic", LIMIT, || led(crate::TOPIC))?;
     is_said(&cluster)?;
 
     for topic in TOPICS {
@@ -83,8 +88,11 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
         cluster.wait_in_sync(topic)?;
         let consume = ["consume", topic, "--from-beginning", "--exit-at-end"];
         let read = cluster.ottla(&consume, "")?.lines().count();
-        ensure!(read == 60, "{read} records of {topic}, of 30 and 30 that leaders of today know");
-        // The controller does this on its own.
+        ensure!(
+            read == 60,
+            "read {read} records from {topic}, expected the 30 + 30 that the current leaders have"
+        );
+        // The controller elects the preferred leaders automatically.
         wait_until("the preferred leaders", LIMIT, || {
             let seen = cluster.partitions(topic).unwrap_or_default();
             seen.len() == 3 && seen.iter().all(|it| it.leader == it.replicas.first().copied())
@@ -93,14 +101,15 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
     replicas_are_equal(cluster)
 }
 
-/// All nodes are killed at once, and the second time the leader's directory is removed. The others keep their records.
-/// Only the removal makes a loss possible.
+/// All nodes are killed at once, twice; the second time the leader's partition directory is also removed. The other
+/// replicas keep their records. Only the removal makes data loss possible.
 #[test]
 fn after_all_nodes_were_killed_a_complete_log_leads() -> Result<()> {
     let cluster = crate::three(3)?;
     for (round, removes) in [(1, false), (2, true)] {
         produce(&cluster, crate::TOPIC, 10)?;
-        let leader = cluster.of(crate::leader(&cluster)?)["folder"].as_str().context("a folder")?;
+        let leader =
+            cluster.of(crate::leader(&cluster)?)["folder"].as_str().context("no node directory")?;
         cluster.ids().into_iter().try_for_each(|node| cluster.kill9(node))?;
         if removes {
             std::fs::remove_dir_all(format!("{leader}/data/{}-0", crate::TOPIC))?;
@@ -115,28 +124,28 @@ fn after_all_nodes_were_killed_a_complete_log_leads() -> Result<()> {
             let metrics = cluster.get(node, "/metrics")?;
             ensure!(
                 metrics.contains("ottla_leaders_with_losses_total 0\n"),
-                "node {node} warns of a loss"
+                "node {node} reports possible data loss"
             );
         }
     }
     replicas_are_equal(cluster)
 }
 
-/// Metrics count the unclean elections, and the log of each new leader names the partition.
+/// Checks that the metric counts the unclean elections, and that each new leader logs the partition.
 fn is_said(cluster: &Cluster) -> Result<()> {
     let count = "kafka_controller_controllerstats_uncleanleaderelections_total";
     let metrics = cluster.get(4, "/metrics")?;
     let value = metrics.lines().find_map(|line| line.strip_prefix(count)?.trim().parse().ok());
-    let value: f64 = value.context("the metric")?;
+    let value: f64 = value.context("the metric is missing")?;
     ensure!(value == 9.0, "{value} unclean elections");
     let mut logs = String::new();
     for node in [1, 3] {
-        let folder = cluster.of(node)["folder"].as_str().context("a folder")?;
+        let folder = cluster.of(node)["folder"].as_str().context("no node directory")?;
         logs += &std::fs::read_to_string(format!("{folder}/log"))?;
     }
     for partition in TOPICS.iter().flat_map(|topic| (0..3).map(move |at| format!("{topic}-{at}"))) {
         let told = logs.lines().any(|line| line.contains("uncleanly") && line.contains(&partition));
-        ensure!(told, "no log names {partition}:\n{logs}");
+        ensure!(told, "no log line mentions {partition}:\n{logs}");
     }
     Ok(())
 }

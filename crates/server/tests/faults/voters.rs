@@ -1,4 +1,4 @@
-//! Voters are added and removed while others are cut off and killed.
+//! Voters are added and removed while other voters are partitioned off and killed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::{TOPIC, create, is_clean};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The voters, as this broker knows them.
+/// The voters, as reported by this broker.
 fn voters(cluster: &Cluster, asked: u64) -> Option<BTreeSet<u64>> {
     let describe = ["--timeout", "5", "quorum", "describe", "-o", "json"];
     let text = ottla_at(cluster.bootstrap_of(asked), &describe, "").ok()?;
@@ -21,19 +21,19 @@ fn voters(cluster: &Cluster, asked: u64) -> Option<BTreeSet<u64>> {
     voters.map(|one| one["id"].as_u64()).collect()
 }
 
-/// J28: of five voters, one is cut off, two are killed and another one is removed, all at the same time; then it is
-/// added again in the same way. All committed metadata is on all nodes in the end.
+/// J28: of five voters, one is partitioned off, two are killed and another is removed, all at the same time; the
+/// removed voter is then added back under the same faults. In the end every node has all committed metadata.
 #[test]
 fn voters_change_while_others_are_cut_off_and_killed() -> Result<()> {
     let cluster = crate::cluster(5, &[])?;
     create(&cluster, 2, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
-    wait_until("every voter to have told where it listens", LIMIT, || {
+    wait_until("every voter to report its endpoints", LIMIT, || {
         cluster.ottla(&upgrade, "").is_ok()
     })?;
     let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
-    let file = cluster.of(4)["folder"].as_str().context("a folder")?.to_owned();
+    let file = cluster.of(4)["folder"].as_str().context("no node directory")?.to_owned();
     let file = format!("{file}/server.properties");
     let removed = BTreeSet::from([1, 2, 3, 5]);
     let all = BTreeSet::from([1, 2, 3, 4, 5]);
@@ -50,14 +50,14 @@ fn voters_change_while_others_are_cut_off_and_killed() -> Result<()> {
         made.push(name);
         cluster.order(&format!("cut/{lonely}"))?;
         cluster.kill9(dead[0])?;
-        // There is a bare majority or none, so the change may be refused, or take effect later.
+        // There is a bare majority or none, so the change may be rejected, or take effect later.
         let _ = cluster.ottla(&[&["--timeout", "3"], &change[..]].concat(), "");
         cluster.kill9(dead[1])?;
         cluster.order("heal")?;
         dead.iter().try_for_each(|node| cluster.start_node(*node))?;
         cluster.wait_ready()?;
         let seen = || voters(&cluster, 5);
-        wait_until("the change", LIMIT, || {
+        wait_until("the voter change", LIMIT, || {
             seen().as_ref() == Some(voting) || {
                 let _ = cluster.ottla(&[&["--timeout", "5"], &change[..]].concat(), "");
                 false

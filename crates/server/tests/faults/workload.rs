@@ -1,4 +1,4 @@
-//! Clients that send and read during the faults of a test, and record what they see.
+//! Clients that produce and consume during a test's faults, and record what they observe.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,28 +15,28 @@ use ottla_types::{MonoTime, PartitionIndex};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-/// Timeout of a request: a suspended broker answers none.
+/// Request timeout; a paused broker never responds.
 const REQUEST: Duration = Duration::from_secs(4);
 
-/// Delivery timeout: longer than any fault, so that producers do not give up before it is over.
+/// Delivery timeout: longer than any fault, so that producers keep retrying until it is over.
 const DELIVERY: Duration = Duration::from_secs(90);
 
-/// Time limit of the last reading.
+/// Timeout of the final read.
 const READING: Duration = Duration::from_secs(90);
 
-/// Records in one operation.
+/// Records per send operation.
 const GROUP: u64 = 10;
 
 /// The clients of a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// Number of producers; each does one operation at a time.
+    /// Number of producers; each performs one operation at a time.
     pub(crate) producers: u32,
-    /// How many of them use acks=1.
+    /// How many of the producers use acks=1.
     pub(crate) of_leader: u32,
     /// Number of consumers that read all records as they arrive.
     pub(crate) consumers: u32,
-    /// Partitions of the topic.
+    /// Number of partitions in the topic.
     pub(crate) partitions: u32,
 }
 
@@ -52,7 +52,7 @@ struct Shared {
     topic: String,
     bootstrap: String,
     load: Load,
-    /// Age at which each client is replaced by a new one.
+    /// Age at which each client is replaced.
     lifetime: Duration,
     started: Instant,
     next: AtomicU64,
@@ -97,18 +97,18 @@ impl Workload {
         Ok(Self { runtime, shared, producers, consumers })
     }
 
-    /// Records that were acknowledged so far.
+    /// The number of records acknowledged so far.
     pub(crate) fn acked(&self) -> u64 {
         self.shared.acked.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more records are acknowledged, which shows that the cluster works.
+    /// Waits until `more` further records are acknowledged, which shows that the cluster is making progress.
     pub(crate) fn wait_progress(&self, more: u64) -> Result<()> {
         let goal = self.acked() + more;
         ottla_testkit::wait_until("records to be acknowledged", DELIVERY, || self.acked() >= goal)
     }
 
-    /// The same, but returns after this time in any case.
+    /// As [`Self::wait_progress`], but returns after `limit` without an error.
     pub(crate) fn progress_within(&self, more: u64, limit: Duration) {
         let goal = self.acked() + more;
         // A timeout is fine too: the fault has lasted long enough.
@@ -126,7 +126,7 @@ impl Workload {
         pauses.max().unwrap_or_default()
     }
 
-    /// Clients that were without success for this long at any time so far.
+    /// Clients that, at any point so far, had no successful operation for longer than `longest`.
     pub(crate) fn silent_for(&self, longest: Duration) -> Vec<ClientId> {
         let history = self.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = (0..self.shared.load.producers + self.shared.load.consumers).map(ClientId);
@@ -147,19 +147,19 @@ impl Workload {
             for task in producers {
                 task.await.context("a producer panicked")?;
             }
-            eprintln!("producers are done {:?}", shared.started.elapsed());
+            eprintln!("producers finished after {:?}", shared.started.elapsed());
             let last = ClientId(shared.load.producers + shared.load.consumers);
             tokio::time::timeout(READING, read_all(&shared, last))
                 .await
-                .context("the last reading")??;
-            eprintln!("everything is read {:?}", shared.started.elapsed());
+                .context("the final read timed out")??;
+            eprintln!("final read finished after {:?}", shared.started.elapsed());
             shared.stop_reading.store(true, Ordering::Relaxed);
             for task in consumers {
                 task.await.context("a consumer panicked")?;
             }
             anyhow::Ok(())
         })?;
-        eprintln!("consumers are done {:?}", shared.started.elapsed());
+        eprintln!("consumers finished after {:?}", shared.started.elapsed());
         let history = shared.history.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(path) = std::env::var_os("OTTLA_HISTORY") {
             let lines: String =
@@ -191,7 +191,7 @@ impl Shared {
     }
 }
 
-/// Sends groups of records to all partitions, one group after the other.
+/// Sends groups of records to all partitions, one group at a time.
 async fn send(shared: Arc<Shared>, id: ClientId) {
     let mut options = ProducerOptions::default();
     options.delivery_timeout = DELIVERY;
@@ -199,7 +199,7 @@ async fn send(shared: Arc<Shared>, id: ClientId) {
     if id.0 < shared.load.of_leader {
         options.acks = Acks::Leader;
     }
-    let new = || Producer::new(shared.client().expect("an address"), options.clone());
+    let new = || Producer::new(shared.client().expect("valid bootstrap address"), options.clone());
     let (mut producer, mut born) = (new(), Instant::now());
     while !shared.stop_sending.load(Ordering::Relaxed) {
         if shared.lifetime < born.elapsed() {
@@ -234,7 +234,7 @@ async fn send(shared: Arc<Shared>, id: ClientId) {
                 _ => unknown.push(sent),
             }
         }
-        // Records that only the leader has acknowledged may be lost with it.
+        // Records that only the leader has acknowledged may be lost if it fails.
         let is_safe = shared.load.of_leader <= id.0;
         if is_safe {
             shared.acked.fetch_add(acked.len() as u64, Ordering::Relaxed);
@@ -251,7 +251,7 @@ async fn send(shared: Arc<Shared>, id: ClientId) {
 
 async fn consumer(shared: &Shared) -> Result<Consumer> {
     let mut options = ConsumerOptions::default();
-    // An offset that does not exist any more is an anomaly, and must not be skipped.
+    // An out-of-range offset is an anomaly, and must not be skipped.
     options.reset = None;
     options.max_wait = Duration::from_millis(100);
     let mut consumer = Consumer::new(shared.client()?, options);
@@ -275,7 +275,7 @@ fn to_poll(records: &[ConsumedRecord]) -> Deed {
     Deed::Poll(records.iter().map(read).collect())
 }
 
-/// Reads records as they arrive; starts again after an error.
+/// Reads records as they arrive; restarts from the beginning after an error.
 async fn read(shared: Arc<Shared>, id: ClientId) {
     while !shared.stop_reading.load(Ordering::Relaxed) {
         let Ok(mut consumer) = consumer(&shared).await else { continue };
@@ -287,7 +287,7 @@ async fn read(shared: Arc<Shared>, id: ClientId) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => shared.note(id, begun, to_poll(&records)),
                 Err(error) => {
-                    eprintln!("a consumer begins anew: {error}");
+                    eprintln!("restarting a consumer: {error}");
                     break;
                 }
             }
@@ -295,7 +295,7 @@ async fn read(shared: Arc<Shared>, id: ClientId) {
     }
 }
 
-/// Reads everything once.
+/// Reads all partitions once, from start to end.
 async fn read_all(shared: &Shared, id: ClientId) -> Result<()> {
     let mut consumer = consumer(shared).await?;
     let ends = consumer.ends().await?;

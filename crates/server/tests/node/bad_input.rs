@@ -1,4 +1,4 @@
-//! Input lines and files with errors: the valid part is used, and the error names the place of the rest.
+//! Input lines and files with errors: the valid part is used, and the error reports where the invalid part is.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ fn what_is_right_arrives_and_the_error_says_where_the_rest_is() -> Result<()> {
         succeeds(&["-b", at, "consume", topic, "--from-beginning", "--exit-at-end"], "")
     };
 
-    // More lines than fit one batch, then one without a key; all have Windows line ends.
+    // More lines than fit in one batch, then a line without a key; all have Windows line endings.
     let good: String = (1..=3000).map(|number| format!("k:{number}\r\n")).collect();
     let input = format!("{good}no key\r\nk:after\r\n");
     let ran = ottla_with(&["-b", at, "produce", "keyed", "-K", ":"], &input)?;
     check_failure("a bad line", &ran, 2, &["line 3001: ", "\"no key\"", "3000 records arrived"])?;
     ensure!(values("keyed")? == good.replace("k:", "").replace('\r', ""));
 
-    // A record that the broker refuses, and a last line without a line end.
+    // A record that the broker rejects, on a last line without a line ending.
     let large = "x".repeat(2_000_000);
     let ran = ottla_with(&["-b", at, "produce", "large"], &format!("one\ntwo\n{large}"))?;
     check_failure("a large record", &ran, 1, &["line 3: ", "MESSAGE_TOO_LARGE", "2 records"])?;
@@ -39,7 +39,12 @@ fn what_is_right_arrives_and_the_error_says_where_the_rest_is() -> Result<()> {
     let mut command = std::process::Command::new(link);
     command.args(["--bootstrap-server", at, "--topic", "tool"]);
     let ran = run_bounded(&mut command, &format!("one\n{large}\nthree"), LIMIT)?;
-    check_failure("the tool", &ran, 1, &["(line 2)", "2 records arrived, 1 did not"])?;
+    check_failure(
+        "kafka-console-producer",
+        &ran,
+        1,
+        &["(line 2)", "2 records arrived, 1 did not"],
+    )?;
     ensure!(values("tool")? == "one\nthree\n");
 
     // Offsets from a spreadsheet, and an address without a host.

@@ -1,4 +1,4 @@
-//! Separate brokers and controllers.
+//! Brokers with dedicated controllers.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ pub(crate) fn voters(controllers: &[Node]) -> String {
     (1..).zip(controllers).map(voter).collect::<Vec<_>>().join(",")
 }
 
-/// A broker of these controllers, formatted but not started.
+/// A broker that uses these controllers, formatted but not started.
 pub(crate) fn broker(id: usize, controllers: &[Node], options: NodeOptions) -> Result<Node> {
     let options = options.with("process.roles", "broker").with("node.id", &id.to_string());
     let node = Node::prepare(options.with("controller.quorum.voters", &voters(controllers)))?;
@@ -44,14 +44,14 @@ pub(crate) fn broker(id: usize, controllers: &[Node], options: NodeOptions) -> R
     Ok(node)
 }
 
-/// Starts all of them at the same time, because they may wait for each other.
+/// Starts the nodes concurrently, because they may wait for each other.
 pub(crate) fn start(nodes: &mut [Node]) -> Result<()> {
     std::thread::scope(|scope| {
         let starts: Vec<_> =
             nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(Kind::Ottla))).collect();
         starts
             .into_iter()
-            .try_for_each(|start| start.join().ok().context("a start panicked")?.map(drop))
+            .try_for_each(|start| start.join().ok().context("a startup thread panicked")?.map(drop))
     })
 }
 
@@ -92,14 +92,14 @@ fn three_brokers_live_under_three_controllers_over_the_death_of_any() -> Result<
     succeeds(&["-b", &all, "produce", "first"], "a\nb\nc\n")?;
     let read = ["-b", &all, "consume", "first", "--from-beginning", "--exit-at-end"];
     ensure!(succeeds(&read, "")?.lines().count() == 3);
-    // The quorum's leader lists the brokers as observers.
+    // The quorum leader lists the brokers as observers.
     let seen = quorum(&brokers[1])?;
     let replicas = seen["replicas"].as_array().context("replicas")?;
     let observers = replicas.iter().filter(|replica| replica["role"] == "observer");
     assert_eq!(observers.count(), 3, "{seen}");
 
     for round in 0..2 {
-        let led = leader(&brokers[round]).context("a leader")?;
+        let led = leader(&brokers[round]).context("no leader")?;
         controllers[led - 1].kill9()?;
         let name = format!("after-{round}");
         wait_until("another leader", LIMIT, || {
@@ -110,7 +110,7 @@ fn three_brokers_live_under_three_controllers_over_the_death_of_any() -> Result<
         controllers[led - 1].restart()?;
     }
 
-    // One broker is killed, misses some changes, and continues with the state on its disk.
+    // One broker is killed, misses some changes, and resumes from its on-disk state.
     brokers[2].kill9()?;
     create(&brokers[0], "meanwhile", "1")?;
     brokers[2].restart()?;
@@ -123,14 +123,15 @@ fn three_brokers_live_under_three_controllers_over_the_death_of_any() -> Result<
     same_metadata(&brokers.iter().chain(&controllers).collect::<Vec<_>>())
 }
 
-/// Checks that the metadata of all nodes is equal at the last offset that they all have.
+/// Checks that all nodes have the same metadata at the last offset that they all have.
 fn same_metadata(nodes: &[&Node]) -> Result<()> {
     let hash = |node: &Node, more: &[&str]| {
         let data = node.data().display().to_string();
         json(&[&["metadata", "hash", &data], more].concat())
     };
-    let ends = nodes.iter().map(|node| hash(node, &[])?["end_offset"].as_u64().context("an end"));
-    let last = ends.collect::<Result<Vec<_>>>()?.into_iter().min().context("a node")?;
+    let ends =
+        nodes.iter().map(|node| hash(node, &[])?["end_offset"].as_u64().context("no end offset"));
+    let last = ends.collect::<Result<Vec<_>>>()?.into_iter().min().context("no nodes")?;
     let at_last = |node: &&Node| hash(node, &["--offset", &last.to_string()]);
     let hashes = nodes.iter().map(at_last).collect::<Result<Vec<_>>>()?;
     ensure!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:#?}");
@@ -146,7 +147,7 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
 
 #[test]
 fn a_broker_that_comes_late_begins_with_a_snapshot() -> Result<()> {
-    // Short segments, old metadata is deleted at once, and a fetch returns only a part of a snapshot.
+    // Segments are short, old metadata is deleted immediately, and a fetch returns only part of a snapshot.
     let forgetful = NodeOptions::default()
         .with("metadata.log.segment.ms", "200")
         .with("metadata.log.max.record.bytes.between.snapshots", "20000")
@@ -161,20 +162,20 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() -> Result<()> {
     late.stop()?;
     let start = controllers[0].data().join("__cluster_metadata-0/00000000000000000000.log");
     let mut next = 0;
-    wait_until("a log that begins behind a snapshot", LIMIT, || {
+    wait_until("the log start offset to advance past a snapshot", LIMIT, || {
         next += 1;
         create(&first, &format!("many-{next:03}"), "50").is_ok() && !start.exists()
     })?;
     // Once with a log that ends before the snapshot, and once without a log.
     late.restart()?;
-    ensure!(!checkpoints(&late).is_empty(), "it has fetched no snapshot");
+    ensure!(!checkpoints(&late).is_empty(), "the broker fetched no snapshot");
     let new = broker(13, &controllers, NodeOptions::default())?;
     let mut nodes = [first, late, new];
     nodes[2].start_as(Kind::Ottla)?;
     create(&nodes[1], "after", "1")?;
     all_see(&nodes, "many-001")?;
     all_see(&nodes, "after")?;
-    // It loads its own snapshot and the log after it.
+    // The broker loads its own snapshot and the log after it.
     nodes[2].stop()?;
     nodes[2].restart()?;
     all_see(&nodes, "after")?;
@@ -190,7 +191,7 @@ fn a_broker_of_another_cluster_is_refused() -> Result<()> {
     let file = node.properties_file().display().to_string();
     let other = ["storage", "format", "--cluster-id", "AAAAAAAAAAAAAAAAAAAAAQ", "--config", &file];
     succeeds(&other, "")?;
-    let refused = node.start_as(Kind::Ottla).err().context("it was accepted")?;
+    let refused = node.start_as(Kind::Ottla).err().context("the broker was accepted")?;
     let said = format!("{refused:#}");
     ensure!(said.contains("the controllers belong to another cluster"), "{said}");
     Ok(())

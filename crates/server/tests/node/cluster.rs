@@ -15,12 +15,12 @@ fn three() -> Result<Cluster> {
     Cluster::start(3, &["broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"])
 }
 
-/// The leader of the quorum. A node that has just started needs a moment to know it.
+/// The quorum leader. A node that has just started needs a moment to discover it.
 fn led(cluster: &Cluster, asked: u64) -> Result<u64> {
     wait_for("a leader", LIMIT, || cluster.quorum_leader(asked))
 }
 
-/// Waits for another leader of the quorum than `not`, as `asked` knows it.
+/// Waits until node `asked` reports a quorum leader other than `not`.
 fn next_leader(cluster: &Cluster, asked: u64, not: u64) -> Result<u64> {
     wait_for("another leader", LIMIT, || cluster.quorum_leader(asked).filter(|now| *now != not))
 }
@@ -50,7 +50,7 @@ fn three_nodes_agree_on_metadata_over_the_death_of_any() -> Result<()> {
         let name = format!("after-{round}");
         ottla_at(cluster.bootstrap_of(other), &["topic", "create", &name], "")?;
         cluster.start_node(led)?;
-        wait_until("it again", LIMIT, || has_topic(&cluster, led, &name))?;
+        wait_until("the restarted node to catch up", LIMIT, || has_topic(&cluster, led, &name))?;
     }
     cluster.stop()
 }
@@ -92,7 +92,7 @@ fn a_leader_that_is_cut_off_or_stands_still_is_replaced() -> Result<()> {
         ottla_at(cluster.bootstrap_of(other), &["topic", "create", fault], "")?;
         let repair = if repair == "heal" { repair.to_owned() } else { format!("{repair}/{led}") };
         cluster.order(&repair)?;
-        wait_until("it to follow", LIMIT, || has_topic(&cluster, led, fault))?;
+        wait_until("the old leader to follow", LIMIT, || has_topic(&cluster, led, fault))?;
     }
     cluster.stop()
 }
@@ -100,7 +100,7 @@ fn a_leader_that_is_cut_off_or_stands_still_is_replaced() -> Result<()> {
 #[test]
 fn nodes_end_with_the_process_that_started_them() -> Result<()> {
     let mut cluster = three()?;
-    // A suspended node cannot handle SIGTERM.
+    // A paused node cannot handle SIGTERM.
     let state = cluster.order("pause/2")?;
     let nodes = state["nodes"].as_array().context("nodes")?;
     let pids: Vec<u64> = nodes.iter().filter_map(|node| node["pid"].as_u64()).collect();
@@ -110,7 +110,7 @@ fn nodes_end_with_the_process_that_started_them() -> Result<()> {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
     };
-    wait_until("the nodes to end", LIMIT, || !pids.iter().any(is_alive))
+    wait_until("the nodes to exit", LIMIT, || !pids.iter().any(is_alive))
 }
 
 #[test]
@@ -121,14 +121,14 @@ fn what_each_node_has_for_itself_cannot_be_overridden() -> Result<()> {
 
 #[test]
 fn the_ports_of_a_killed_node_are_not_given_to_others() -> Result<()> {
-    /// Ports are given out in blocks, whose first one stays open (`ports.rs` of the dev cluster).
+    /// Ports are allocated in blocks, whose first port stays bound (see the dev cluster's `ports.rs`).
     const BLOCK: u16 = 64;
     let cluster = three()?;
     let address = cluster.bootstrap_of(2).to_owned();
-    let port: u16 = address.rsplit_once(':').context("a port")?.1.parse()?;
+    let port: u16 = address.rsplit_once(':').context("no port")?.1.parse()?;
     cluster.kill9(2)?;
     let first = std::net::TcpListener::bind(("127.0.0.1", port / BLOCK * BLOCK));
-    ensure!(first.is_err(), "another process could take the block of {port}");
+    ensure!(first.is_err(), "another process could bind the port block of {port}");
     cluster.stop()
 }
 
@@ -142,7 +142,7 @@ fn acknowledged_records_survive_the_death_of_their_leader() -> Result<()> {
         let lines: String = (0..100).map(|n| format!("{round}-{n}\n")).collect();
         cluster.ottla(&["produce", "kept", "--acks", "all"], &lines)?;
         expected += &lines;
-        let led = cluster.partitions("kept")?[0].leader.context("a leader")?;
+        let led = cluster.partitions("kept")?[0].leader.context("no leader")?;
         cluster.kill9(led)?;
         // Clients wait for the new leader.
         let read = cluster.ottla(&["consume", "kept", "--from-beginning", "--exit-at-end"], "")?;

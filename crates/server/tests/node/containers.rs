@@ -1,4 +1,4 @@
-//! Configurations as they occur in practice: for containers, saved on other systems, or with an invalid line.
+//! Real-world configurations: for containers, saved on other systems, or with an invalid line.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,14 +10,14 @@ use crate::support::{
     binary, check_failure, command, formatted, json, ottla, properties, succeeds,
 };
 
-/// A node without a property file, which is configured by variables with this prefix.
+/// Starts a node without a properties file, configured by environment variables with this prefix.
 fn contained(node: &Node, prefix: &str) -> Process {
     let mut command = command(&["server"]);
     for line in std::fs::read_to_string(node.properties_file()).unwrap().lines() {
         let (key, value) = line.split_once('=').unwrap();
         command.env(format!("{prefix}{}", key.replace('.', "_").to_uppercase()), value);
     }
-    // A cluster id that is no UUID, which Apache's image accepts too, and an unrelated variable in ISO 8859-1.
+    // A cluster id that is not a UUID, which Apache's image also accepts, and an unrelated variable in ISO 8859-1.
     command.env("CLUSTER_ID", "two-containers").env("CITY", OsStr::from_bytes(b"Z\xFCrich"));
     Process::start(&mut command, &node.folder().join("own.log")).unwrap()
 }
@@ -29,7 +29,7 @@ fn containers_with_one_cluster_id_become_a_cluster() {
     let processes = [contained(&nodes[0], "KAFKA_"), contained(&nodes[1], "KAFKA_CFG_")];
     for process in &processes {
         let is_ready = || process.output().contains(" ready");
-        wait_until("it to be ready", Duration::from_secs(30), is_ready).unwrap();
+        wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
     }
     let info = json(&["-b", nodes[0].bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "two-containers", "{info}");
@@ -39,7 +39,7 @@ fn containers_with_one_cluster_id_become_a_cluster() {
 #[test]
 fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
     binary();
-    // An address that is not the node's own, so that the node cannot know that it is the only voter.
+    // An address other than the node's own, so that the node cannot infer that it is the only voter.
     let servers = "controller.quorum.bootstrap.servers=127.0.0.1:1\n";
     let options = NodeOptions::default().with("controller.quorum.voters", "");
     let node = Node::prepare(options).unwrap();
@@ -61,8 +61,11 @@ fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
             "--standalone --feature group.version",
             "STORAGE_FORMAT_ARGS: \"group.version\" is not NAME=LEVEL",
         ),
-        ("--release-version=0.8 --standalone", "STORAGE_FORMAT_ARGS: \"0.8\" is no release"),
-        ("--ignore-formatted", "no argument names voters"),
+        (
+            "--release-version=0.8 --standalone",
+            "STORAGE_FORMAT_ARGS: unknown release version \"0.8\"",
+        ),
+        ("--ignore-formatted", "no argument specifies the initial voters"),
     ] {
         let ran = run_bounded(&mut start(arguments), "", Duration::from_secs(30)).unwrap();
         check_failure(arguments, &ran, 2, &[why]).unwrap();
@@ -71,7 +74,7 @@ fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
     let mut command = start("\"--standalone --ignore-formatted --release-version 4.0\"");
     let process = Process::start(&mut command, &node.folder().join("own.log")).unwrap();
     let is_ready = || process.output().contains(" ready");
-    wait_until("it to be ready", Duration::from_secs(30), is_ready).unwrap();
+    wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
     let info = json(&["-b", node.bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "alone", "{info}");
 }

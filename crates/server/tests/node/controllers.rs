@@ -1,5 +1,4 @@
-//! The voters of the metadata quorum: shutdown of the leader, loss of voters, damaged disks, and changes of the voters
-//! of a dynamic quorum.
+//! Metadata quorum voters: leader shutdown, loss of voters, corrupt disks, and voter changes in a dynamic quorum.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,14 +15,14 @@ pub(crate) const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 #[test]
 fn five_controllers_outlive_two_without_a_pause() -> Result<()> {
-    // With this fetch timeout a follower alone would notice the loss of the leader too late for this test.
+    // With this fetch timeout, a follower that relied on it would detect the loss of the leader too late for this test.
     let patient = NodeOptions::default().with("controller.quorum.fetch.timeout.ms", "40000");
     let mut controllers = controllers(5, &patient)?;
     let mut observer = broker(11, &controllers, NodeOptions::default())?;
     observer.start_as(Kind::Ottla)?;
     for round in 0..2 {
-        let led = leader(&observer).context("a leader")?;
-        // The second leader is killed. Its successor is elected soon because connections to its port are refused.
+        let led = leader(&observer).context("no leader")?;
+        // The second leader is killed. Its successor is elected quickly because connections to its port are refused.
         match round {
             0 => controllers[led - 1].stop().map(drop)?,
             _ => controllers[led - 1].kill9()?,
@@ -40,7 +39,7 @@ fn five_controllers_outlive_two_without_a_pause() -> Result<()> {
 pub(crate) fn damage(path: &Path) -> Result<()> {
     let mut content = std::fs::read(path).with_context(|| path.display().to_string())?;
     let middle = content.len() / 2;
-    *content.get_mut(middle).context("an empty file")? ^= 0x55;
+    *content.get_mut(middle).context("the file is empty")? ^= 0x55;
     Ok(std::fs::write(path, content)?)
 }
 
@@ -54,7 +53,7 @@ fn a_damaged_disk_keeps_a_controller_from_voting_until_it_is_repaired() -> Resul
     for number in 0..5 {
         create(&observer, &format!("topic-{number}"), "20")?;
     }
-    let led = leader(&observer).context("a leader")?;
+    let led = leader(&observer).context("no leader")?;
     let victim = led % 3;
     let log = controllers[victim].data().join("__cluster_metadata-0");
     let snapshot = || {
@@ -64,18 +63,22 @@ fn a_damaged_disk_keeps_a_controller_from_voting_until_it_is_repaired() -> Resul
     wait_until("a snapshot", LIMIT, || snapshot().is_some())?;
     controllers[victim].stop()?;
     let files = [
-        // Tested first: after a clean stop a damaged log is an error. Otherwise it would be repaired from the second
-        // file.
+        // Tested first: after a clean shutdown a corrupt log is an error. Otherwise it would be repaired from the
+        // second file.
         log.join("00000000000000000000.log"),
         controllers[victim].data().join("ottla-quorum.wal"),
         controllers[victim].data().join("ottla-quorum.state"),
-        snapshot().context("a snapshot")?,
+        snapshot().context("no snapshot")?,
     ];
     for file in files {
         let good = std::fs::read(&file)?;
         damage(&file)?;
         let refused = controllers[victim].start_as(Kind::Ottla).err();
-        let said = format!("{:#}", refused.with_context(|| format!("{} starts", file.display()))?);
+        let said = format!(
+            "{:#}",
+            refused
+                .with_context(|| format!("the node started with a corrupt {}", file.display()))?
+        );
         ensure!(said.contains("metadata"), "{}: {said}", file.display());
         std::fs::write(&file, good)?;
     }
@@ -87,7 +90,9 @@ fn a_damaged_disk_keeps_a_controller_from_voting_until_it_is_repaired() -> Resul
         let own = replicas.find(|one| one["id"].as_u64() == u64::try_from(victim + 1).ok());
         own.and_then(|one| one["lag"].as_u64()).is_some_and(|lag| lag < 5)
     };
-    wait_until("the controller again", LIMIT, || quorum(&observer).is_ok_and(|q| caught_up(&q)))
+    wait_until("the controller to catch up", LIMIT, || {
+        quorum(&observer).is_ok_and(|q| caught_up(&q))
+    })
 }
 
 /// Controllers of a dynamic quorum, which find each other through `controller.quorum.bootstrap.servers`.
@@ -96,7 +101,7 @@ pub(crate) struct Dynamic {
 }
 
 impl Dynamic {
-    /// Prepares so many controllers, without formatting them.
+    /// Prepares `count` controllers, without formatting them.
     fn prepare(count: usize, more: &[(&str, &str)]) -> Result<Self> {
         binary();
         let prepared = |id: usize| {
@@ -124,7 +129,7 @@ impl Dynamic {
         succeeds(&[&command, arguments].concat(), "").map(drop)
     }
 
-    /// A broker with these bootstrap servers.
+    /// Starts a broker that uses these controllers as bootstrap servers.
     pub(crate) fn broker(&self, id: usize) -> Result<Node> {
         let servers = self.nodes.iter().map(Node::controller).collect::<Vec<_>>().join(",");
         let options = NodeOptions::default()
@@ -143,7 +148,7 @@ impl Dynamic {
     }
 }
 
-/// Ids of the nodes with this role, or of all voters.
+/// The sorted ids of the voters if `votes` is set, and of the observers otherwise.
 fn ids(seen: &Value, votes: bool) -> Vec<u64> {
     let replicas = seen["replicas"].as_array().into_iter().flatten();
     let chosen = replicas.filter(|one| (one["role"] != "observer") == votes);
@@ -154,7 +159,7 @@ fn ids(seen: &Value, votes: bool) -> Vec<u64> {
 
 pub(crate) fn wait_for_voters(at: &Node, expected: &[u64]) -> Result<()> {
     let mut seen = Value::Null;
-    wait_until("the voters", LIMIT, || {
+    wait_until("the expected voters", LIMIT, || {
         seen = quorum(at).unwrap_or_default();
         ids(&seen, true) == expected
     })
@@ -173,11 +178,11 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     create(&observer, "first", "1")?;
     wait_for_voters(&observer, &[1])?;
     // New controllers are observers before they are added as voters.
-    wait_until("the others to follow", LIMIT, || {
+    wait_until("the other nodes to become observers", LIMIT, || {
         quorum(&observer).is_ok_and(|seen| ids(&seen, false) == [2, 3, 11])
     })
     .with_context(|| cluster.nodes[1].tail())?;
-    // The command also works at a controller's address.
+    // The command also works against a controller's address.
     let controllers = ["-b", cluster.nodes[0].controller()];
     for (joiner, asked) in [(1, &servers), (2, &controllers)] {
         let file = cluster.file(joiner);
@@ -187,21 +192,21 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     let again = ottla(&[&servers[..], &["quorum", "add", &cluster.file(2)]].concat())?;
     ensure!(again.stderr.contains("is already part of the set of voters"), "{}", again.stderr);
 
-    // With three voters one may fail: the first one, which leads, is killed.
+    // Three voters tolerate one failure: the first, which is the leader, is killed.
     cluster.nodes[0].kill9()?;
     wait_until("another leader", LIMIT, || leader(&observer).is_some_and(|now| now != 1))?;
     create(&observer, "second", "1")?;
     succeeds(&[&servers[..], &["quorum", "remove", "1"]].concat(), "")?;
     wait_for_voters(&observer, &[2, 3])?;
-    // After its restart it learns of the new leader, and follows.
+    // After its restart, the removed voter discovers the new leader and follows it.
     cluster.nodes[0].restart()?;
-    wait_until("an observer more", LIMIT, || {
+    wait_until("the removed voter to become an observer", LIMIT, || {
         quorum(&observer).is_ok_and(|seen| ids(&seen, false) == [1, 11])
     })
     .with_context(|| cluster.nodes[0].tail())?;
 
     // A leader that is removed from the voters resigns.
-    let led = leader(&observer).context("a leader")?;
+    let led = leader(&observer).context("no leader")?;
     let controllers = ["-b", cluster.nodes[led - 1].controller()];
     succeeds(&[&controllers[..], &["quorum", "remove", &led.to_string()]].concat(), "")?;
     let left = if led == 2 { 3 } else { 2 };
@@ -218,7 +223,7 @@ const DIRECTORIES: [&str; 5] = [
     "AAAAAAAAAAEAAAAAAAAABQ",
 ];
 
-/// Up to five controllers that are voters from the start.
+/// Starts up to five controllers as the initial voters.
 pub(crate) fn initial_voters(count: usize, more: &[(&str, &str)]) -> Result<Dynamic> {
     let mut cluster = Dynamic::prepare(count, more)?;
     let named = (1..).zip(&cluster.nodes).zip(DIRECTORIES);
@@ -239,21 +244,21 @@ fn a_controller_that_moved_tells_where_it_is() -> Result<()> {
     create(&observer, "first", "1")?;
     // Once with a follower and once with the leader.
     for leads in [false, true] {
-        let led = leader(&observer).context("a leader")? - 1;
+        let led = leader(&observer).context("no leader")? - 1;
         let mover = if leads { led } else { (led + 1) % 3 };
         cluster.nodes[mover].stop()?;
         cluster.nodes[mover].move_controller()?;
         cluster.nodes[mover].restart()?;
         let address = cluster.nodes[mover].controller().to_owned();
         let mut seen = Value::Null;
-        wait_until("its new address", LIMIT, || {
+        wait_until("the controller's new address", LIMIT, || {
             seen = quorum(&observer).unwrap_or_default();
             seen["endpoints"].to_string().contains(&address)
         })
         .with_context(|| format!("{address}: {seen}\n{}", cluster.nodes[mover].tail()))?;
     }
-    // Its vote counts: without the leader the others need it for a majority.
-    let led = leader(&observer).context("a leader")?;
+    // The moved controller can still vote: without the leader, it is needed for a majority.
+    let led = leader(&observer).context("no leader")?;
     cluster.nodes[led - 1].kill9()?;
     wait_until("another leader", LIMIT, || leader(&observer).is_some_and(|now| now != led))?;
     create(&observer, "second", "1")
@@ -265,16 +270,16 @@ fn a_replaced_disk_joins_by_itself_where_it_may() -> Result<()> {
     let observer = cluster.broker(11)?;
     create(&observer, "first", "1")?;
     wait_for_voters(&observer, &[1, 2, 3])?;
-    let led = leader(&observer).context("a leader")?;
+    let led = leader(&observer).context("no leader")?;
     let victim = led % 3;
     cluster.nodes[victim].kill9()?;
     std::fs::remove_dir_all(cluster.nodes[victim].data())?;
     cluster.format(victim, &["--no-initial-controllers"])?;
     cluster.nodes[victim].restart()?;
-    // Its old directory id is no longer a voter, the new one is.
+    // The new directory id replaces the old one in the voter set.
     let old = DIRECTORIES[victim];
     let mut seen = Value::Null;
-    wait_until("the new disk to vote", LIMIT, || {
+    wait_until("the new directory to become a voter", LIMIT, || {
         seen = quorum(&observer).unwrap_or_default();
         ids(&seen, true) == [1, 2, 3] && !seen.to_string().contains(old)
     })
@@ -292,7 +297,7 @@ fn a_static_quorum_becomes_dynamic_while_it_runs() -> Result<()> {
     let gone = ottla(&[&servers[..], &["quorum", "remove", "3"]].concat())?;
     ensure!(gone.code != Some(0), "a static voter was removed");
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
-    wait_until("every voter to have told where it listens", LIMIT, || {
+    wait_until("every voter to report its endpoints", LIMIT, || {
         ottla(&[&servers[..], &upgrade].concat()).is_ok_and(|ran| ran.code == Some(0))
     })?;
     succeeds(&[&servers[..], &["quorum", "remove", "3"]].concat(), "")?;

@@ -1,4 +1,4 @@
-//! A node without free file descriptors, and single calls that fail because a resource is exhausted.
+//! A node that runs out of file descriptors, and single system calls that fail because a resource is exhausted.
 
 use std::io;
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use crate::support::{http_get, running};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A node with a topic whose every append starts a segment, and the address of its HTTP listener.
+/// A node with a topic in which every append rolls a new segment, and the address of its HTTP listener.
 fn start() -> Result<(Node, String)> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let node = running(NodeOptions::default().with("ottla.http.listener", &http))?;
@@ -71,7 +71,7 @@ fn an_exhausted_quota_or_file_table_fails_no_directory() -> Result<()> {
             tracer.join().expect("the tracer does not panic")
         });
         match failed {
-            Ok(failed) => ensure!(failed.is_some(), "there was no {call:?}"),
+            Ok(failed) => ensure!(failed.is_some(), "the node made no {call:?} call"),
             Err(error) if format!("{error:#}").contains("EPERM") => {
                 eprintln!("SKIPPED exhausted resources: {error:#}");
                 return Ok(());

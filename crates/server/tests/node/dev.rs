@@ -1,4 +1,4 @@
-//! `ottla dev`: the throw-away node.
+//! `ottla dev`: the disposable development node.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn it_says_where_it_is_and_leaves_nothing_behind() {
     assert!(data.join("meta.properties").exists());
     dev.process.terminate().unwrap();
     assert_eq!(dev.process.wait(STOP_LIMIT).unwrap().code(), Some(0));
-    assert!(!data.exists(), "{} is left", data.display());
+    assert!(!data.exists(), "{} was not deleted", data.display());
 }
 
 #[test]

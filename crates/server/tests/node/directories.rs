@@ -1,4 +1,4 @@
-//! Log directories that fail, at the start and while the node runs.
+//! Log directory failures, at startup and at runtime.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,11 +34,12 @@ fn a_node_goes_on_without_a_directory_but_not_without_its_metadata() {
 
     std::fs::remove_file(&second).unwrap();
     std::fs::rename(&away, &second).unwrap();
-    // In another order the metadata would be expected in the first directory, and the node would know no topics.
+    // With the order reversed, the metadata log would be expected in the wrong directory, and the node would know no
+    // topics.
     let order = format!("log.dirs={},{}", second.display(), first.display());
     let turned = ottla(&["server", &properties(&node), "--override", &order]).unwrap();
     let says = format!("the metadata log of this node is in {}", first.display());
-    check_failure("another order", &turned, 7, &[&says, "metadata.log.dir="]).unwrap();
+    check_failure("reversed log.dirs", &turned, 7, &[&says, "metadata.log.dir="]).unwrap();
     assert!(first.join("t-0").exists() || second.join("t-0").exists());
     std::fs::rename(&first, &away).unwrap();
     std::fs::write(&first, "no directory").unwrap();
@@ -66,8 +67,8 @@ fn a_node_ends_when_its_only_directory_fails() {
     assert!(output.contains("the metadata log directory"), "{output}");
 }
 
-/// The state after a disk failure at the end of a move: the replica is in two directories, and the one that the
-/// controller knows has all records.
+/// The state after a disk failure at the end of a move: the replica exists in two directories, and the directory that
+/// the controller has assigned contains all records.
 #[test]
 fn of_two_directories_with_one_partition_the_assigned_one_is_served() {
     let folder = Folder::new("dirs").unwrap();
@@ -78,7 +79,7 @@ fn of_two_directories_with_one_partition_the_assigned_one_is_served() {
     succeeds(&["-b", &bootstrap, "topic", "create", "t", "--partitions", "2"], "").unwrap();
     let place = |name: &str| dirs.iter().position(|dir| dir.join(name).exists()).unwrap();
     let names = ["t-0", "t-1"];
-    assert_ne!(place(names[0]), place(names[1]), "one in each directory");
+    assert_ne!(place(names[0]), place(names[1]), "one partition in each directory");
     node.stop().unwrap();
     // Both partitions are empty, and are copied to the other directory.
     for (name, from) in names.map(|name| (name, place(name))) {
@@ -144,7 +145,7 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
         succeeds(&["-b", &bootstrap, "produce", "t"], value)?;
     }
     succeeds(&["-b", &bootstrap, "topic", "trim", "t", "--before", "2", "--yes"], "")?;
-    let target = dirs.iter().find(|dir| !dir.join("t-0").exists()).context("another directory")?;
+    let target = dirs.iter().find(|dir| !dir.join("t-0").exists()).context("no other directory")?;
     move_replica(&bootstrap, target)?;
     wait_until("the move", LIMIT, || target.join("t-0").exists())?;
     node.kill9()?;
@@ -155,8 +156,8 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     Ok(())
 }
 
-/// The copy of a move is not synced before it has caught up, so a reboot may leave a gap in it. In a compacted topic
-/// that looks like the result of compaction.
+/// A future log is not synced until it has caught up, so a reboot may leave a gap in it. In a compacted topic the gap
+/// looks like the result of compaction.
 #[test]
 fn the_copy_of_a_move_from_a_failed_directory_is_not_trusted() -> Result<()> {
     let folder = Folder::new("dirs")?;
@@ -187,7 +188,7 @@ fn the_copy_of_a_move_from_a_failed_directory_is_not_trusted() -> Result<()> {
     let (source, target) =
         if first.join("t-0").exists() { (first, second) } else { (second, first) };
     move_replica(&bootstrap, &target)?;
-    let future = files(&target, "-future")?.pop().context("a future log")?;
+    let future = files(&target, "-future")?.pop().context("no future log")?;
     let pid = node.process()?.pid();
     let failed = std::thread::scope(|scope| {
         let error = io::Error::from_raw_os_error(5);
@@ -210,7 +211,7 @@ fn the_copy_of_a_move_from_a_failed_directory_is_not_trusted() -> Result<()> {
     ensure!(segments.len() == 3, "{segments:?}");
     for (index, segment) in segments.iter().enumerate() {
         let bytes = if index == 0 { Vec::new() } else { std::fs::read(segment)? };
-        std::fs::write(future.join(segment.file_name().context("a name")?), bytes)?;
+        std::fs::write(future.join(segment.file_name().context("no file name")?), bytes)?;
     }
     node.restart()?;
     run(&["config", "alter", "broker", "1", "--set", &format!("{MOVE_THROTTLE}=1000000000")], "")?;
@@ -245,7 +246,7 @@ fn a_resumed_move_does_not_bring_a_deleted_key_back() -> Result<()> {
     let future = second.join(format!("t-0.{}-future", "ab".repeat(16)));
     std::fs::create_dir(&future)?;
     for file in files(&first.join("t-0"), "")? {
-        std::fs::copy(&file, future.join(file.file_name().context("a name")?))?;
+        std::fs::copy(&file, future.join(file.file_name().context("no file name")?))?;
     }
     std::fs::rename(&second, &away)?;
     std::fs::write(&second, "no directory")?;
@@ -264,7 +265,8 @@ fn a_resumed_move_does_not_bring_a_deleted_key_back() -> Result<()> {
     Ok(())
 }
 
-/// A gap in a compacted log is a lost write only after a power cut, so every start must know of that until it is checked.
+/// A gap in a compacted log indicates a lost write only after a power cut, so the power cut must be remembered across
+/// restarts until the log is checked.
 #[test]
 fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> {
     let mut node = running(
@@ -295,7 +297,7 @@ fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> 
     wait_until("the new boot id", LIMIT, || !is_remembered())
 }
 
-/// Starts to move partition `t-0` of node 1.
+/// Starts moving partition `t-0` on node 1 to another log directory.
 fn move_replica(bootstrap: &str, target: &Path) -> Result<()> {
     let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
     tokio::runtime::Runtime::new()?.block_on(async {
@@ -305,7 +307,7 @@ fn move_replica(bootstrap: &str, target: &Path) -> Result<()> {
     })
 }
 
-/// The entries of a directory whose names have a suffix, in order.
+/// The entries of a directory whose names end with `suffix`, sorted.
 fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let all = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut paths = all.collect::<Result<Vec<_>>>()?;
@@ -314,7 +316,7 @@ fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The partitions of a topic, as other brokers report them.
+/// The partitions of a topic, as reported by this broker.
 fn partitions(at: &Node, topic: &str) -> Result<Vec<Value>> {
     let listed = json(&["-b", at.bootstrap(), "partition", "list", topic])?;
     Ok(listed.as_array().context("partitions")?.clone())
@@ -324,8 +326,8 @@ fn is_in_sync(partition: &Value, broker: u64) -> bool {
     partition["isr"].as_array().is_some_and(|isr| isr.iter().any(|id| *id == broker))
 }
 
-/// One log directory of one of three brokers fails. Its partitions get other leaders and leave the ISR, the other
-/// partitions are served by the same process, and after a restart all replicas are back.
+/// One log directory fails on one of three brokers. Its partitions get new leaders and its replicas leave the ISR, the
+/// same process keeps serving the other partitions, and after a restart all replicas rejoin the ISR.
 #[test]
 fn a_failed_directory_of_one_broker_costs_its_replicas_there() -> Result<()> {
     let controllers = controllers(1, &NodeOptions::default())?;
@@ -349,8 +351,8 @@ fn a_failed_directory_of_one_broker_costs_its_replicas_there() -> Result<()> {
     let place = |it: &Value| {
         dirs.iter().position(|dir| dir.join(format!("t-{}", it["partition"])).exists())
     };
-    let led = seen.iter().find(|it| it["leader"] == 11).context("a partition that it leads")?;
-    let bad = place(led).context("its directory")?;
+    let led = seen.iter().find(|it| it["leader"] == 11).context("broker 11 leads no partition")?;
+    let bad = place(led).context("the partition has no directory")?;
     let is_lost = |it: &Value| place(it) == Some(bad);
     let lost = seen.iter().filter(|it| is_lost(it)).count();
     ensure!((1..12).contains(&lost), "{lost} of 12 in one directory");
@@ -378,7 +380,7 @@ fn a_failed_directory_of_one_broker_costs_its_replicas_there() -> Result<()> {
         led && is_in_sync(it, 11) != is_lost(it)
     };
     let mut seen = Vec::new();
-    wait_until("others to lead what was there", LIMIT, || {
+    wait_until("new leaders for the failed directory's partitions", LIMIT, || {
         seen = partitions(&brokers[1], "t").unwrap_or_default();
         seen.len() == 12 && seen.iter().all(moved)
     })

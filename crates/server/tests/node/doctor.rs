@@ -1,6 +1,6 @@
 //! `ottla doctor` with real sockets, files and processes: its findings, and exit code 10.
 //!
-//! `full_disk.rs` has the test with a full disk, `listeners.rs` that with an unreachable advertised listener.
+//! The full-disk case is tested in `full_disk.rs`, and the unreachable advertised listener in `listeners.rs`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +17,11 @@ fn check(situation: &str, arguments: &[&str], code: i32, says: &[&str]) {
     let ran = ottla(&[&["doctor"], arguments].concat()).unwrap();
     assert_eq!(ran.code, Some(code), "{situation}: {}{}", ran.stdout, ran.stderr);
     for text in says {
-        assert!(ran.stdout.contains(text), "{situation} does not say {text:?}: {}", ran.stdout);
+        assert!(
+            ran.stdout.contains(text),
+            "{situation}: the output does not contain {text:?}: {}",
+            ran.stdout
+        );
     }
     assert_eq!(ran.stdout.ends_with("\nhealthy\n"), code == 0, "{situation}: {}", ran.stdout);
 }
@@ -26,7 +30,7 @@ fn check(situation: &str, arguments: &[&str], code: i32, says: &[&str]) {
 fn a_healthy_node_is_healthy_from_outside_and_by_its_configuration() {
     let node = running(NodeOptions::default()).unwrap();
     let says = ["clock                 this machine's and that of node 1 agree", "can be reached"];
-    check("by its address", &["-b", node.bootstrap()], 0, &says);
+    check("by address", &["-b", node.bootstrap()], 0, &says);
     let file = properties(&node);
     let ran = ottla(&["doctor", "--config", &file, "-o", "json"]).unwrap();
     let report: Value = serde_json::from_str(&ran.stdout).unwrap();
@@ -34,11 +38,15 @@ fn a_healthy_node_is_healthy_from_outside_and_by_its_configuration() {
     let findings = report["findings"].as_array().unwrap();
     let of = |check: &str| findings.iter().filter(|one| one["check"] == check).collect::<Vec<_>>();
     assert_eq!(of("configuration")[0]["verdict"], "ok", "{report}");
-    assert_eq!(of("log directories").len(), 2, "as the broker and as the disk say: {report}");
+    assert_eq!(
+        of("log directories").len(),
+        2,
+        "one finding from the broker and one from the disk: {report}"
+    );
     assert!(of("open files")[0]["detail"].as_str().unwrap().contains("(ottla)"), "{report}");
 }
 
-/// A service that is no broker: it answers each connection with the result of `answer` for the received bytes.
+/// Starts a non-Kafka service that replies on each connection with the result of `answer` for the received bytes.
 fn service(answer: fn(&[u8]) -> Option<&'static [u8]>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -78,7 +86,7 @@ fn what_is_no_broker_is_named() {
         ("HTTP", service(http), "is an HTTP server, not a Kafka broker"),
         ("TLS", service(tls), "speaks TLS"),
         ("SSH", service(|_| Some(b"SSH-2.0-test\r\n")), "it says \"SSH-2.0-test\""),
-        ("a door that closes", service(|_| Some(b"")), "accepts connections and closes them"),
+        ("closes immediately", service(|_| Some(b"")), "accepts connections and closes them"),
         ("silence", silent.local_addr().unwrap().to_string(), "and says nothing"),
     ] {
         check(situation, &["-b", &address, "--timeout", "1"], 10, &[says, &own]);
@@ -97,7 +105,7 @@ fn an_advertised_address_of_another_cluster_is_found() {
     let advertised = format!("advertised.listeners=PLAINTEXT://{}", other.bootstrap());
     let node = dev(&["--override", &advertised]);
     let says = ["where from here a broker of cluster", "Set advertised.listeners"];
-    check("another cluster's", &["-b", node.bootstrap()], 10, &says);
+    check("another cluster's address", &["-b", node.bootstrap()], 10, &says);
 }
 
 #[test]
@@ -114,8 +122,8 @@ fn a_low_limit_on_open_files_is_found() {
     let ready = ready.unwrap();
     let bootstrap = ready["bootstrap"].as_str().unwrap();
     check("200 files", &["-b", bootstrap], 10, &["of 200\n", "ulimit -n"]);
-    assert!(process.output().contains("few files may be open"), "{}", process.output());
-    // It is killed, so its temporary folder remains, and is deleted here.
+    assert!(process.output().contains("the open-file limit is low"), "{}", process.output());
+    // The node is killed and leaves its temporary directory behind, so the test deletes it.
     let data = ready["data"].as_str().unwrap().to_owned();
     drop(process);
     std::fs::remove_dir_all(data).unwrap();
@@ -138,12 +146,12 @@ fn what_keeps_a_node_from_running_is_found() {
     };
     let not_running =
         ["nothing listens on port", "listener PLAINTEXT is free", "`ottla server FILE`"];
-    doctor("it does not run", &[], &not_running);
+    doctor("not running", &[], &not_running);
     let says = ["num.partitions", "Not a number", "`ottla config explain KEY`"];
     doctor("a bad value", &["--override", "num.partitions=many"], &says);
     let says = ["belongs to node 1, not 4", "Correct node.id or log.dirs"];
     let voters = "controller.quorum.voters=4@127.0.0.1:9093";
-    doctor("another node's", &["--override", "node.id=4", "--override", voters], &says);
+    doctor("another node's directory", &["--override", "node.id=4", "--override", voters], &says);
     let says = ["/nowhere/at/all does not exist", "ottla storage format"];
     doctor("no directory", &["--override", "log.dirs=/nowhere/at/all"], &says);
     let folder = Folder::new("doctor").unwrap();
@@ -152,7 +160,7 @@ fn what_keeps_a_node_from_running_is_found() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let http = format!("ottla.http.listener={}", taken.local_addr().unwrap());
     let own = format!("Process {} (", std::process::id());
-    doctor("a taken port", &["--override", &http], &["for ottla.http.listener is taken", &own]);
+    doctor("port in use", &["--override", &http], &["for ottla.http.listener is taken", &own]);
 
     let hour = SystemTime::now() + Duration::from_secs(3600);
     let meta = node.data().join("meta.properties");

@@ -1,4 +1,4 @@
-//! Precedence of settings: the file, then the KAFKA_ variables of Kafka's container image, then `--override`.
+//! Config precedence, lowest first: the file, the `KAFKA_` variables of Kafka's container image, and `--override`.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn partitions(variables: &[(&str, &str)], overrides: &[&str]) -> u64 {
     command.envs(variables.iter().copied());
     let process = Process::start(&mut command, &node.folder().join("own.log")).unwrap();
     let limit = Duration::from_secs(30);
-    wait_until("it to be ready", limit, || process.output().contains(" ready")).unwrap();
+    wait_until("the node to be ready", limit, || process.output().contains(" ready")).unwrap();
     succeeds(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
     let topic = json(&["-b", node.bootstrap(), "topic", "describe", "t"]).unwrap();
     topic[0]["partitions"].as_array().unwrap().len() as u64

@@ -1,4 +1,4 @@
-//! `ottla storage format` and `info`: every option, and a start on the formatted directories.
+//! `ottla storage format` and `info`: every option, and startup on the formatted directories.
 
 use ottla_testkit::{Kind, Node, NodeOptions};
 use serde_json::Value;
@@ -18,7 +18,7 @@ fn format<'a>(file: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     [&["storage", "format", "-c", file, "-t", CLUSTER], more].concat()
 }
 
-/// A node whose properties name no voters.
+/// A node whose properties list no voters.
 fn dynamic() -> (Node, String) {
     let (node, file) = prepared(NodeOptions::default().with("controller.quorum.voters", ""));
     let servers = format!("controller.quorum.bootstrap.servers={}\n", node.controller());
@@ -47,19 +47,14 @@ fn a_static_voter_is_formatted_once_and_told_so() {
     let again = ottla(&format(&file, &[])).unwrap();
     check_failure("again", &again, 7, &[&data, "--ignore-formatted"]).unwrap();
     succeeds(&format(&file, &["--ignore-formatted"]), "").unwrap();
-    // With another cluster id the error names both ids, and nothing is changed.
+    // With a different cluster id, the error names both ids and nothing is modified.
     let other = "R3Zs5wECQ3CF9YX2dAfAtQ";
     for more in [vec![], vec!["--ignore-formatted"]] {
         let arguments = [vec!["storage", "format", "-c", &file, "-t", other], more].concat();
         let refused = ottla(&arguments).unwrap();
         let says = format!("{data} belongs to cluster {CLUSTER}, not {other}");
-        check_failure(
-            "another cluster",
-            &refused,
-            7,
-            &[&says, "Give the cluster id that the directory has"],
-        )
-        .unwrap();
+        check_failure("another cluster", &refused, 7, &[&says, "Use the directory's cluster id"])
+            .unwrap();
     }
     let info = json(&["storage", "info", "-c", &file]).unwrap();
     assert_eq!(info["directories"][0]["cluster_id"], CLUSTER, "{info}");
@@ -118,10 +113,10 @@ fn a_release_and_features_can_be_chosen() {
 fn what_makes_no_sense_is_refused_and_formats_nothing() {
     let (node, file) = prepared(NodeOptions::default());
     let with = |id: &'static str| ["storage", "format", "-c", file.as_str(), "-t", id];
-    check_failure("no uuid", &ottla(&with("nonsense")).unwrap(), 2, &["random-uuid"]).unwrap();
+    check_failure("invalid uuid", &ottla(&with("nonsense")).unwrap(), 2, &["random-uuid"]).unwrap();
     for (more, says) in [
         (["--standalone", "-g"].as_slice(), "controller.quorum.voters is set"),
-        (&["--release-version", "9.9"], "no release that this version knows"),
+        (&["--release-version", "9.9"], "unknown release version"),
         (&["--feature", "unicorn.version=1"], "unicorn.version"),
         (&["--feature", "metadata.version"], "metadata.version"),
         (&["--feature", "group.version=99"], "group.version"),

@@ -41,7 +41,8 @@ fn survives_on(file_system: CutFileSystem) -> Result<()> {
     }
 }
 
-/// The disk, which also has the metadata, fills up three times. Each way in the runbook frees it, one after a kill.
+/// Fills the disk, which also holds the metadata log, three times. Each time a different runbook remedy frees space,
+/// once after a kill.
 fn survives(disk: &Path) -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default()
@@ -70,11 +71,14 @@ fn survives(disk: &Path) -> Result<()> {
             &format!("consume large{round} --from-beginning --exit-at-end --format %o\\n"),
             "",
         )?;
-        ensure!(acknowledged <= read.lines().count(), "{acknowledged} were acknowledged: {read}");
+        ensure!(
+            acknowledged <= read.lines().count(),
+            "{acknowledged} records were acknowledged, but read only: {read}"
+        );
         let consumed = full.ottla("consume small --group g --from-beginning --exit-at-end", "")?;
         ensure!(
             consumed == format!("{round}\n"),
-            "a group continues at its committed offset: {consumed}"
+            "the group must resume at its committed offset: {consumed}"
         );
         full.ottla(remedy, "")?;
         wait_until("a healthy node", LIMIT, || {
@@ -117,7 +121,7 @@ impl Full {
             }
             ensure!(ran.code == Some(0), "{}", ran.stderr);
         }
-        anyhow::bail!("the disk does not fill up")
+        anyhow::bail!("the disk did not fill up")
     }
 
     fn check_reports(&mut self) -> Result<()> {
@@ -150,7 +154,10 @@ impl Full {
 fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()> {
     let folder = Folder::new("disk")?;
     let Some(disk) = SmallDisk::mount(folder.path(), 16) else {
-        eprintln!("SKIPPED full link: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        eprintln!(
+            "SKIPPED full disk behind a symbolic link: a tmpfs cannot be mounted here (CI: {})",
+            is_ci()
+        );
         return Ok(());
     };
     let http = format!("127.0.0.1:{}", free_port()?);
@@ -164,7 +171,7 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
     full.node.restart()?;
     full.fill_up("linked")?;
-    // Otherwise a leader would go on acknowledging records while it hands over.
+    // Otherwise a leader would keep acknowledging records while it transfers leadership.
     ensure!(full.run(&["produce", "linked"], "small\n")?.code != Some(0), "a record was accepted");
     full.ottla("produce other", "record\n")?;
     let (status, text) = http_get(&full.http, "/healthz")?;
@@ -206,14 +213,14 @@ fn a_queue_on_a_full_disk_confirms_only_what_it_has_stored() {
         ShareConsumer::new(client, "workers", vec!["jobs".to_owned()], options)
     };
     let (mut first, mut confirmed) = (member(1), 0);
-    // The rest of a file's last page takes some more acknowledgements.
+    // A few more acknowledgements still fit in the file's last page.
     while runtime.block_on(async {
         let records = first.poll(LIMIT).await.unwrap();
         first.acknowledge(&records[0], Acknowledgement::Accept);
         first.commit().await.is_ok()
     }) {
         confirmed += 1;
-        assert!(confirmed < RECORDS, "the disk is never full");
+        assert!(confirmed < RECORDS, "the disk did not fill up");
         if confirmed == 1 {
             assert!(std::fs::write(disk.path().join("filler"), vec![1; 25 << 20]).is_err());
         }

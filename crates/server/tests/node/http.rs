@@ -1,4 +1,4 @@
-//! `ottla.http.listener`: metrics and health checks, without a listener, with a port in use, and at another address.
+//! `ottla.http.listener`: metrics and health checks; also a disabled listener, a port in use, and a custom address.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -115,7 +115,7 @@ fn every_metric_of_the_table_is_fed() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let node = running(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
     let bootstrap = node.bootstrap();
-    // There are metrics of quotas only for clients that have one.
+    // Quota metrics exist only for clients that have a quota.
     let mut quotas = vec!["-b", bootstrap, "quota", "alter", "--client-defaults"];
     let kinds = ["producer_byte_rate=1e9", "consumer_byte_rate=1e9", "request_percentage=200"];
     for quota in kinds.into_iter().chain(["controller_mutation_rate=1000"]) {
@@ -129,8 +129,8 @@ fn every_metric_of_the_table_is_fed() {
     let (_, text) = http_get(&address, "/metrics").unwrap();
     let areas = ottla_metrics::table::ALL.iter();
     let names = areas.flat_map(|area| area.metrics).map(|metric| metric.prometheus_name());
-    // A single node has no leader to fetch from, and without TLS it has no certificate. The tests of queues
-    // look at the series of share groups.
+    // A single node has no leader to fetch from, and without TLS it has no certificate. The share group tests cover the
+    // share group metrics.
     let absent = [
         "kafka_server_fetcher",
         "ottla_certificate",
@@ -140,7 +140,7 @@ fn every_metric_of_the_table_is_fed() {
     ];
     let names = names.filter(|name| !absent.iter().any(|absent| name.starts_with(absent)));
     let missing: Vec<_> = names.filter(|name| !text.contains(&format!("# TYPE {name} "))).collect();
-    assert!(missing.is_empty(), "nothing shows {missing:#?}");
+    assert!(missing.is_empty(), "missing metrics: {missing:#?}");
     let value = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.parse::<f64>().ok()).unwrap_or(f64::NAN)
@@ -168,7 +168,7 @@ fn a_collector_gets_all_metrics() {
         .with("ottla.otlp.trace.every", "1");
     let _node = running(options).unwrap();
     let (mut stream, _) = collector.accept().unwrap();
-    // The collector refuses compressed data.
+    // The collector rejects compressed data.
     let first = pushed(&mut stream, "metrics", "415 Unsupported Media Type");
     assert_eq!(first[..2], [0x1f, 0x8b], "gzip");
     let body = pushed(&mut stream, "metrics", "200 OK");
@@ -182,7 +182,7 @@ fn a_collector_gets_all_metrics() {
     }
 }
 
-/// Answers the next push, and returns its body.
+/// Responds to the next OTLP push, and returns its body.
 fn pushed(stream: &mut TcpStream, what: &str, answer: &str) -> Vec<u8> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -211,7 +211,7 @@ fn who_is_connected_and_what_happened_to_a_group_is_told() {
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
     let _busy = TcpStream::connect(bootstrap).unwrap();
-    // Connections of the broker to its own controller.
+    // The broker's connections to its own controller.
     let shown = ask(&["client", "show", "broker-1"]);
     assert_eq!(shown["connections"][0]["softwareName"], "ottla", "{shown}");
     assert!(ask(&["client", "list"]).as_array().is_some_and(|all| all.len() >= 2));
@@ -258,7 +258,7 @@ fn a_taken_port_stops_a_server_and_not_a_throw_away_node() {
     let node = formatted(NodeOptions::default()).unwrap();
     let ran = ottla(&["server", &properties(&node), "--override", &taken]).unwrap();
     let says = ["ottla.http.listener", "set another port", "`none`"];
-    check_failure("a taken port", &ran, 7, &says).unwrap();
+    check_failure("port in use", &ran, 7, &says).unwrap();
 
     binary();
     let dev = DevNode::start(&["--override", &taken]).unwrap();

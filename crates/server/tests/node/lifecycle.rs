@@ -1,4 +1,4 @@
-//! Start, stop by one and by two signals, and recovery after SIGKILL.
+//! Startup, shutdown by one or two signals, and recovery after SIGKILL.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -29,7 +29,7 @@ fn sigterm_stops_an_idle_node_with_every_directory_marked_clean() {
     let bootstrap = node.bootstrap().to_owned();
     succeeds(&["-b", &bootstrap, "topic", "create", "spread", "--partitions", "8"], "").unwrap();
     let marks = || directories.each_ref().map(|path| path.join(".kafka_cleanshutdown").exists());
-    assert_eq!(marks(), [false, false], "a running node is not cleanly stopped");
+    assert_eq!(marks(), [false, false], "a running node has no clean-shutdown marker");
     let took = node.stop().unwrap();
     assert!(took < STOP_LIMIT, "{took:?}");
     assert_eq!(marks(), [true, true]);
@@ -37,7 +37,11 @@ fn sigterm_stops_an_idle_node_with_every_directory_marked_clean() {
         let names = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().starts_with("spread-")).count()
     };
-    assert_eq!(directories.each_ref().map(partitions), [4, 4], "directories share partitions");
+    assert_eq!(
+        directories.each_ref().map(partitions),
+        [4, 4],
+        "partitions are spread evenly over the directories"
+    );
     node.restart().unwrap();
     assert_eq!(marks(), [false, false]);
     let replicas = json(&["-b", &bootstrap, "topic", "describe", "spread"]).unwrap();
@@ -49,13 +53,13 @@ fn sigint_stops_too() {
     let node = formatted(NodeOptions::default()).unwrap();
     let log = node.folder().join("own.log");
     let mut process = Process::start(&mut command(&["server", &properties(&node)]), &log).unwrap();
-    wait_until("it to be ready", LIMIT, || process.output().contains(" ready")).unwrap();
+    wait_until("the node to be ready", LIMIT, || process.output().contains(" ready")).unwrap();
     let pid = process.pid().to_string();
     assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
     assert_eq!(process.wait(STOP_LIMIT).unwrap().code(), Some(0));
 }
 
-/// A signal to a process and another one to its group, as `timeout` sends them, count as one.
+/// A signal to a process and another to its process group, as `timeout` sends them, are treated as one.
 #[test]
 fn a_signal_that_comes_twice_stops_cleanly() {
     let mut node = running(NodeOptions::default()).unwrap();
@@ -67,7 +71,7 @@ fn a_signal_that_comes_twice_stops_cleanly() {
     assert!(node.data().join(".kafka_cleanshutdown").exists());
 }
 
-/// A consumer with a long poll, which ends when the node stops.
+/// A consumer's long-polling fetch completes when the node shuts down.
 #[test]
 fn a_stop_answers_consumers_that_wait_for_data() {
     let http = format!("127.0.0.1:{}", ottla_testkit::free_port().unwrap());
@@ -79,7 +83,7 @@ fn a_stop_answers_consumers_that_wait_for_data() {
     consumer.set_read_timeout(Some(LIMIT)).unwrap();
     let patience = 600_000_i32.to_be_bytes();
     let parts: [&[u8]; 10] = [
-        // Fetch, version 4, of a consumer.
+        // A consumer's Fetch request, version 4.
         &[0, 1, 0, 4, 0, 0, 0, 9, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
         &patience,
         &1_i32.to_be_bytes(),
@@ -107,7 +111,7 @@ fn a_stop_answers_consumers_that_wait_for_data() {
     assert!(took < STOP_LIMIT, "{took:?}");
     let mut answer = [0; 8];
     consumer.read_exact(&mut answer).unwrap();
-    assert_eq!(answer[4..], [0, 0, 0, 9], "its correlation id");
+    assert_eq!(answer[4..], [0, 0, 0, 9], "correlation id");
 }
 
 /// Whether a process handles this signal.
@@ -128,16 +132,17 @@ fn sigterm_during_the_start_is_a_clean_stop() {
     node.kill9().unwrap();
     let log = node.folder().join("second.log");
     let mut process = Process::start(&mut command(&["server", &properties(&node)]), &log).unwrap();
-    wait_until("its signal handler", LIMIT, || catches(process.pid(), SIGTERM)).unwrap();
+    wait_until("the signal handler to be installed", LIMIT, || catches(process.pid(), SIGTERM))
+        .unwrap();
     process.terminate().unwrap();
     assert_eq!(process.wait(LIMIT).unwrap().code(), Some(0), "{}", process.tail());
     assert!(process.output().contains("stopped"), "{}", process.tail());
-    // The directory may or may not be marked as clean; the next start must find everything in either case.
+    // The directory may or may not have a clean-shutdown marker; the next startup must find all data in either case.
     node.restart().unwrap();
     succeeds(&["-b", node.bootstrap(), "produce", "many"], "record").unwrap();
 }
 
-/// A client that sends requests and never reads the answers. The shutdown waits for it until the second signal.
+/// A client sends requests and never reads the responses. The shutdown waits for it until the second signal.
 #[test]
 fn a_second_signal_stops_at_once() {
     let mut node = running(NodeOptions::default()).unwrap();
@@ -145,11 +150,11 @@ fn a_second_signal_stops_at_once() {
     fill(&mut client).unwrap();
     let process = node.process().unwrap();
     process.terminate().unwrap();
-    wait_until("the stop to begin", LIMIT, || process.output().contains("stopping")).unwrap();
-    // A signal at the same moment does not count as a second one, as with `timeout`.
+    wait_until("the shutdown to begin", LIMIT, || process.output().contains("stopping")).unwrap();
+    // A signal that follows immediately, as from `timeout`, is not treated as a second signal.
     process.terminate().unwrap();
     assert!(process.ended().is_none(), "{}", process.tail());
-    wait_until("the stop at once", LIMIT, || {
+    wait_until("the forced exit", LIMIT, || {
         process.terminate().is_err() || process.ended().is_some()
     })
     .unwrap();
@@ -158,7 +163,7 @@ fn a_second_signal_stops_at_once() {
     assert!(!node.data().join(".kafka_cleanshutdown").exists());
 }
 
-/// Sends requests until the broker stops reading, because the client does not read its answers.
+/// Sends requests until the broker stops reading, because the client does not read its responses.
 fn fill(client: &mut TcpStream) -> Result<()> {
     // ApiVersions, version 0, without a client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
@@ -169,7 +174,7 @@ fn fill(client: &mut TcpStream) -> Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!("the broker reads without end")
+    anyhow::bail!("the broker never stopped reading")
 }
 
 #[test]
@@ -193,7 +198,7 @@ fn after_kill_9_everything_acknowledged_is_there_and_the_node_is_soon_writable()
     }
     let consume = ["-b", &bootstrap, "consume", "kept", "--from-beginning", "--exit-at-end"];
     assert_eq!(succeeds(&consume, "").unwrap(), expected);
-    // The fastest of three, because this machine may be busy with other work.
+    // Use the fastest of three rounds, because the machine may be busy with other work.
     assert!(fastest < Duration::from_secs(1), "{fastest:?}");
 }
 
@@ -206,7 +211,7 @@ fn a_port_in_use_is_a_conflict_and_changes_nothing() {
     let arguments = ["server", &properties(&node), "--override", &listeners];
     let ran = ottla(&arguments).unwrap();
     let says = ["listener PLAINTEXT", &address.to_string(), "in use"];
-    check_failure("a taken port", &ran, 7, &says).unwrap();
+    check_failure("port in use", &ran, 7, &says).unwrap();
     assert!(!node.data().join("__cluster_metadata-0").exists());
 }
 
@@ -215,7 +220,7 @@ fn a_directory_in_use_is_a_conflict() {
     let node = running(NodeOptions::default()).unwrap();
     let ran = ottla(&["server", &properties(&node)]).unwrap();
     let data = node.data().display().to_string();
-    let says = [&data, "locked by another process", "stop it, or give this one other log.dirs"];
+    let says = [&data, "locked by another process", "Stop it, or set different log.dirs"];
     check_failure("a second node", &ran, 7, &says).unwrap();
     // The first node was not affected.
     let topics = json(&["-b", node.bootstrap(), "topic", "list"]).unwrap();
@@ -229,7 +234,7 @@ fn the_log_is_json_if_asked() {
         let node = formatted(NodeOptions::default())?;
         let arguments = ["server", &properties(&node), "--log-format", "json"];
         let mut process = Process::start(&mut command(&arguments), &node.folder().join("json"))?;
-        wait_until("it to be ready", LIMIT, || process.output().contains("\"ready\""))?;
+        wait_until("the node to be ready", LIMIT, || process.output().contains("\"ready\""))?;
         process.terminate()?;
         process.wait(STOP_LIMIT)?;
         for line in process.output().lines() {
@@ -246,7 +251,13 @@ fn a_broker_that_is_not_registered_in_time_gives_up() {
     let node = formatted(NodeOptions::default()).unwrap();
     let limit = "initial.broker.registration.timeout.ms=1";
     let ran = ottla(&["server", &properties(&node), "--override", limit]).unwrap();
-    check_failure("too late", &ran, 1, &["registration within 1 ms", "initial.broker."]).unwrap();
+    check_failure(
+        "registration timeout",
+        &ran,
+        1,
+        &["registration within 1 ms", "initial.broker."],
+    )
+    .unwrap();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Several listeners: an answer has the endpoints of the listener that received the request.
+//! Multiple listeners: a response contains the endpoints of the listener that received the request.
 
 use ottla_testkit::{NodeOptions, free_port};
 
@@ -21,15 +21,17 @@ fn an_answer_carries_the_endpoint_of_its_own_listener() {
         .with("listener.security.protocol.map", map)
         .with("inter.broker.listener.name", "INNER")
         .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
-    // The test harness checks a node at its default address, so this one is started here.
+    // The test harness probes a node at its default address, so this node is started manually.
     let node = crate::support::formatted(options).unwrap();
     let arguments = ["server", &crate::support::properties(&node)];
     let mut command = crate::support::command(&arguments);
     let log = node.folder().join("own.log");
     let process = ottla_testkit::Process::start(&mut command, &log).unwrap();
     let limit = std::time::Duration::from_secs(30);
-    ottla_testkit::wait_until("it to be ready", limit, || process.output().contains(" ready"))
-        .unwrap();
+    ottla_testkit::wait_until("the node to be ready", limit, || {
+        process.output().contains(" ready")
+    })
+    .unwrap();
     let cases = [
         (inner, format!("127.0.0.1:{inner}")),
         (outer, format!("localhost:{outer}")),
@@ -40,7 +42,7 @@ fn an_answer_carries_the_endpoint_of_its_own_listener() {
         let info = json(&["-b", &at, "cluster", "info"]).unwrap();
         assert_eq!(info["brokers"][0]["address"], expected, "{info}");
     }
-    // The most frequent mistake, an advertised address that clients cannot reach, is found and explained.
+    // `ottla doctor` detects and explains the most common mistake: an advertised address that clients cannot reach.
     let at = format!("127.0.0.1:{behind}");
     let ran = ottla(&["-b", &at, "--timeout", "5", "doctor"]).unwrap();
     assert_eq!(ran.code, Some(10), "{}{}", ran.stdout, ran.stderr);

@@ -13,9 +13,9 @@ use crate::support::{check_failure, http_get, json, ottla, running, succeeds};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A node with a topic of records with keys, some of which occur several times.
+/// A node with a topic of keyed records, in which keys repeat.
 fn node_with_records(options: NodeOptions) -> Result<Node> {
-    // Without compaction, which in a slow test would rewrite or refuse a damaged segment.
+    // Disable the cleaner, which in a slow test would rewrite or reject a corrupt segment.
     let node = running(options.with("log.cleaner.enable", "false"))?;
     let bootstrap = ["-b", node.bootstrap()];
     let create = ["topic", "create", "t", "--config", "cleanup.policy=compact", "--config"];
@@ -67,9 +67,9 @@ fn files_are_verified_beside_a_node_and_changed_only_without_it() -> Result<()> 
     });
     ensure!(found, "{whole}");
     let ran = ottla(&["log", "verify", &node.folder().join("nothing").display().to_string()])?;
-    check_failure("nothing there", &ran, 6, &["No such file"])?;
+    check_failure("missing path", &ran, 6, &["No such file"])?;
     let ran = ottla(&["log", "repair", &node.data().display().to_string()])?;
-    check_failure("no partition", &ran, 2, &["is not the directory of a partition"])
+    check_failure("not a partition directory", &ran, 2, &["is not the directory of a partition"])
 }
 
 #[test]
@@ -95,12 +95,13 @@ fn a_torn_tail_is_repaired_and_damage_is_not() -> Result<()> {
     ensure!(consumed(&node)? == before);
     node.stop()?;
 
-    // A byte in the middle: the records there are lost, and only `--accept-damage` cuts off those after them.
+    // A flipped byte in the middle: the records there are lost, and only `--accept-damage` truncates the records after
+    // them.
     let mut content = std::fs::read(&active)?;
     content[200] ^= 1;
     std::fs::write(&active, content)?;
     for arguments in [&["log", "repair", "--dry-run", &text], &["log", "index", "rebuild", &text]] {
-        check_failure("damage", &ottla(arguments)?, 10, &[])?;
+        check_failure("corruption", &ottla(arguments)?, 10, &[])?;
     }
     let accepted = json(&["log", "repair", "--accept-damage", &text])?;
     ensure!(accepted["cut_off_bytes"].as_u64() > Some(100), "{accepted}");
@@ -124,7 +125,7 @@ fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
     check_failure("index", &ottla(&["log", "verify", &text])?, 10, &[])?;
     let rebuilt = json(&["log", "index", "rebuild", &text])?;
     ensure!(rebuilt["end_offset"] == 40_000, "{rebuilt}");
-    ensure!(std::fs::read(&index)? == whole, "it is as it was");
+    ensure!(std::fs::read(&index)? == whole, "the rebuilt index differs from the original");
 
     let compacted = json(&["log", "compact", &text])?;
     let (before, after) =
@@ -154,7 +155,7 @@ fn a_broker_finds_damage_by_itself_and_serves_what_is_whole() -> Result<()> {
         let (_, text) = http_get(&http, "/metrics").ok()?;
         text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
     };
-    wait_until("a pass", LIMIT, || figure("ottla_scrub_bytes_total") > Some(1e6))?;
+    wait_until("a scrub pass", LIMIT, || figure("ottla_scrub_bytes_total") > Some(1e6))?;
     ensure!(figure("ottla_scrub_damaged_partitions") == Some(0.0));
     node.stop()?;
     let first = node.data().join("t-0/00000000000000000000.log");
@@ -163,10 +164,12 @@ fn a_broker_finds_damage_by_itself_and_serves_what_is_whole() -> Result<()> {
     content[middle] ^= 1;
     std::fs::write(&first, content)?;
     node.restart()?;
-    wait_until("the damage", LIMIT, || figure("ottla_scrub_damaged_partitions") == Some(1.0))?;
-    wait_until("a line", LIMIT, || node.tail().contains("a log is damaged"))?;
+    wait_until("the corruption to be detected", LIMIT, || {
+        figure("ottla_scrub_damaged_partitions") == Some(1.0)
+    })?;
+    wait_until("the corruption to be logged", LIMIT, || node.tail().contains("a log is damaged"))?;
     ensure!(node.tail().contains("00000000000000000000.log"), "{}", node.tail());
-    wait_until("its result", LIMIT, || {
+    wait_until("the scrub result", LIMIT, || {
         http_get(&http, "/scrub").is_ok_and(|(_, text)| text.contains(r#""whole":false"#))
     })?;
     let report: serde_json::Value = serde_json::from_str(&http_get(&http, "/scrub")?.1)?;
@@ -178,8 +181,8 @@ fn a_broker_finds_damage_by_itself_and_serves_what_is_whole() -> Result<()> {
     Ok(())
 }
 
-/// There is no other copy of the records, so nothing is changed, however often the broker starts, until an operator
-/// decides.
+/// There is no other copy of the records, so the log is not modified, however often the broker restarts, until an
+/// operator intervenes.
 #[test]
 fn a_damaged_only_replica_stays_as_it_is() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
@@ -194,14 +197,16 @@ fn a_damaged_only_replica_stays_as_it_is() -> Result<()> {
         node.restart()?;
         let describe = || json(&["-b", node.bootstrap(), "topic", "describe", "t"]);
         let led = |seen: &serde_json::Value| !seen.to_string().contains(r#""leader":null"#);
-        wait_until("it to have no leader", LIMIT, || describe().is_ok_and(|seen| !led(&seen)))?;
+        wait_until("the partition to have no leader", LIMIT, || {
+            describe().is_ok_and(|seen| !led(&seen))
+        })?;
         node.stop()?;
-        ensure!(std::fs::read(&log)? == content, "the damaged log was changed");
+        ensure!(std::fs::read(&log)? == content, "the corrupt log was modified");
     }
     json(&["log", "repair", "--accept-damage", &text])?;
     node.restart()?;
     let mut after = Vec::new();
-    wait_until("it to be served again", LIMIT, || {
+    wait_until("the partition to be served again", LIMIT, || {
         consumed(&node).map(|read| after = read).is_ok()
     })?;
     ensure!(before.starts_with(&after) && after.len() < before.len(), "{}", after.len());

@@ -1,4 +1,4 @@
-//! Replicated logs that have become smaller while their brokers were shut down.
+//! Replicated logs that shrank while their brokers were shut down.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::support::{ottla, succeeds};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Two stopped brokers with a replica each of a compacted topic that has not been compacted yet.
+/// Two stopped brokers, each with a replica of a compacted topic that has not been cleaned yet.
 struct Stopped {
     brokers: Vec<Node>,
     _controllers: Vec<Node>,
@@ -69,13 +69,15 @@ fn logs_that_were_compacted_offline_are_served() -> Result<()> {
 #[test]
 fn a_log_that_was_missing_and_is_restored_without_a_segment_is_replicated_again() -> Result<()> {
     let mut stopped = Stopped::new()?;
-    // It was shut down last, so it is elected first.
+    // This broker was shut down last, so it is elected first.
     let broker = &mut stopped.brokers[1];
     let (directory, backup) = (broker.data().join("t-0"), broker.folder().join("backup"));
     std::fs::rename(&directory, &backup)?;
     broker.restart()?;
     let process = broker.process()?;
-    wait_until("the loss", LIMIT, || process.output().contains("has less than it had"))?;
+    wait_until("the data loss to be logged", LIMIT, || {
+        process.output().contains("has less than it had")
+    })?;
     broker.stop()?;
     std::fs::remove_file(backup.join("00000000000000000002.log"))?;
     std::fs::rename(&backup, &directory)?;

@@ -1,12 +1,12 @@
-//! Tests the real binary as an operator uses it: files, signals, exit codes and output. Crate `conformance` tests what
-//! clients see of a running node.
+//! Tests the real binary as an operator uses it: files, signals, exit codes and output. The `conformance` crate tests
+//! the client-visible behavior of a running node.
 
-#![allow(clippy::print_stderr, reason = "says what was skipped")]
+#![allow(clippy::print_stderr, reason = "reports skipped tests")]
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::or_fun_call,
-    reason = "helpers of tests fail as tests do"
+    reason = "test helpers panic on unexpected results"
 )]
 
 mod bad_input;

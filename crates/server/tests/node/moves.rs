@@ -1,4 +1,4 @@
-//! Commands for brokers and partitions, and moves of partitions while records are produced.
+//! Broker and partition commands, and partition reassignment while records are produced.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
     ensure!(broker["directories"][0]["replicas"] == 2, "{broker}");
     let health = json(&at(&["cluster", "health"]))?;
     ensure!(health["healthy"] == true && health["partitions"] == 2, "{health}");
-    // There is nothing to do, which is no error.
+    // Having nothing to do is not an error.
     succeeds(&at(&["partition", "move", "t", "--to", "1"]), "")?;
     succeeds(&at(&["partition", "move", "t", "--cancel"]), "")?;
     succeeds(&at(&["partition", "elect"]), "")?;
@@ -45,7 +45,7 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
     Ok(())
 }
 
-/// Sends numbers, a few with each command, until it is told to stop; returns those that were acknowledged.
+/// Produces numbers, a few per command, until `stop` is set; returns the acknowledged numbers.
 fn produce(cluster: &Cluster, topic: &str, stop: &AtomicBool) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for first in (0..).step_by(50) {
@@ -86,14 +86,19 @@ fn partitions_move_while_records_come_and_none_is_lost() -> Result<()> {
     let read = done(&["consume", "t", "--from-beginning", "--exit-at-end"])?;
     let read: BTreeSet<u64> = read.lines().filter_map(|line| line.parse().ok()).collect();
     let lost: Vec<_> = acknowledged.iter().filter(|number| !read.contains(number)).collect();
-    ensure!(lost.is_empty(), "{} of {} are lost: {lost:?}", lost.len(), acknowledged.len());
+    ensure!(
+        lost.is_empty(),
+        "{} of {} records were lost: {lost:?}",
+        lost.len(),
+        acknowledged.len()
+    );
 
     let copied = |way: &str| -> f64 {
         let series = format!("kafka_server_brokertopicmetrics_reassignmentbytes{way}_total");
         cluster.ids().into_iter().filter_map(|node| metric(&cluster, node, &series)).sum()
     };
-    // The two ends learn at different moments that a replica has arrived, so the sums may differ.
-    ensure!(0.0 < copied("in") && 0.0 < copied("out"), "moves are not counted");
+    // Leader and follower learn at different times that a reassignment has completed, so the sums may differ.
+    ensure!(0.0 < copied("in") && 0.0 < copied("out"), "reassignment bytes were not counted");
 
     // A broker without replicas can be removed once it is stopped.
     done(&["cluster", "health"])?;
@@ -108,13 +113,13 @@ fn partitions_move_while_records_come_and_none_is_lost() -> Result<()> {
     Ok(())
 }
 
-/// Number of records that the second node has of the topic's only partition, by its metrics.
+/// The log end offset of the topic's only partition on node 2, from its metrics.
 fn records(cluster: &Cluster, topic: &str) -> Option<f64> {
     let series = format!("kafka_log_log_logendoffset{{topic=\"{topic}\",partition=\"0\"}}");
     metric(cluster, 2, &series)
 }
 
-/// With a replication quota of one byte a second, averaged over minutes, a new replica gets one batch and no more.
+/// With a replication quota of one byte per second, averaged over minutes, a new replica receives only one batch.
 #[test]
 fn a_limit_holds_up_new_replicas_only() -> Result<()> {
     binary();
@@ -125,11 +130,11 @@ fn a_limit_holds_up_new_replicas_only() -> Result<()> {
     done(&["topic", "create", "free", "-r", "2"])?;
     done(&["partition", "move", "free", "--to", "1,2"])?;
     done(&["partition", "elect", "free"])?;
-    // The last topic gets no batch, because the earlier ones still count.
+    // The last topic receives no batch, because the earlier batches still count against the quota.
     for (topic, end, batches) in [("a", "leader", 1.0), ("b", "follower", 1.0), ("c", "both", 0.0)]
     {
         done(&["topic", "create", topic, "-r", "1"])?;
-        // Each command may ask another broker, so all must know the topic.
+        // Each command may contact a different broker, so all brokers must know the topic.
         for node in cluster.ids() {
             let known = || cluster.partitions_at(cluster.bootstrap_of(node), topic).is_ok();
             wait_until("the topic on each broker", LIMIT, known)?;
@@ -151,12 +156,15 @@ fn a_limit_holds_up_new_replicas_only() -> Result<()> {
             done(&["partition", "move", topic, "-r", "2", "--no-wait"])?;
         }
         let begun = || records(&cluster, topic) == Some(batches);
-        wait_until("the new replica to begin", LIMIT, begun).context(end)?;
+        wait_until("the new replica to start fetching", LIMIT, begun).context(end)?;
         // Other topics are replicated between the same brokers meanwhile.
         for _ in 0..5 {
             cluster.ottla(&["produce", "free", "--acks", "all"], "y\n")?;
         }
-        ensure!(records(&cluster, topic) == Some(batches), "{end}: it got more");
+        ensure!(
+            records(&cluster, topic) == Some(batches),
+            "{end}: the throttled replica fetched more batches"
+        );
         done(&["partition", "throttle", "none"])?;
         ensure!(cluster.wait_in_sync(topic)?[0].replicas.len() == 2, "{end}");
         ensure!(records(&cluster, topic) == Some(3.0), "{end}");
@@ -170,21 +178,24 @@ fn leaderships_go_back_to_the_first_replicas() -> Result<()> {
     let cluster = Cluster::start(3, &["auto.leader.rebalance.enable=false"])?;
     cluster.ottla(&["topic", "create", "t", "-p", "3", "-r", "3"], "")?;
     let partitions = cluster.wait_in_sync("t")?;
-    let led = partitions.first().and_then(|one| one.leader).context("a leader")?;
+    let led = partitions.first().and_then(|one| one.leader).context("no leader")?;
     cluster.kill9(led)?;
     cluster.wait_other_leader(led % 3 + 1, "t", led)?;
     cluster.start_node(led)?;
     let moved = |one: &PartitionState| one.leader != one.replicas.first().copied();
-    ensure!(cluster.wait_in_sync("t")?.iter().any(moved), "it leads again by itself");
+    ensure!(
+        cluster.wait_in_sync("t")?.iter().any(moved),
+        "the restarted broker regained leadership without an election"
+    );
     let elected = cluster.ottla(&["partition", "elect", "t"], "")?;
     ensure!(elected.contains("elected"), "{elected}");
     let back = || cluster.partitions("t").is_ok_and(|all| !all.iter().any(moved));
-    wait_until("the first replicas to lead", LIMIT, back)?;
+    wait_until("the preferred replicas to lead", LIMIT, back)?;
     fetchers_are_measured(&cluster)?;
     cluster.stop()
 }
 
-/// Each broker has metrics of its fetchers from the two others, with Kafka's names.
+/// Checks that each broker exports metrics, under Kafka's names, for its replica fetchers from the other two brokers.
 fn fetchers_are_measured(cluster: &Cluster) -> Result<()> {
     cluster.ottla(&["produce", "t"], &"x\n".repeat(30))?;
     for (node, other) in [(1, 2), (2, 3), (3, 1)] {

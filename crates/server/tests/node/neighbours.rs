@@ -1,4 +1,4 @@
-//! A node with other brokers on the same machine, and directories that are not new.
+//! A node that shares a machine with other brokers, and pre-existing directories.
 
 use std::net::TcpListener;
 
@@ -6,17 +6,18 @@ use ottla_testkit::{Folder, NodeOptions};
 
 use crate::support::{check_failure, formatted, ottla, properties, running};
 
-/// Kafka's property files name no port for metrics, so that two nodes would use the same default port.
+/// Kafka's properties files set no metrics port, so two nodes would use the same default port.
 #[test]
 fn a_default_port_for_metrics_that_is_taken_stops_no_node() {
-    // If this fails, another process has the port, which serves the test as well.
+    // If this fails, another process holds the port, which works just as well for the test.
     let _holder = TcpListener::bind("127.0.0.1:9404");
     let mut node = running(NodeOptions::default().with("ottla.http.listener", "")).unwrap();
     let output = node.process().unwrap().output();
     assert!(output.contains("no metrics") && output.contains("127.0.0.1:9404"), "{output}");
 }
 
-/// Kafka 4 starts on such a folder and renames its topics to `-stray`, because the controller does not know them.
+/// Kafka 4 starts on such a directory and renames its partition directories to `-stray`, because the controller does
+/// not know them.
 #[test]
 fn a_folder_from_zookeeper_is_left_alone_until_it_was_migrated() {
     let mut node = formatted(NodeOptions::default()).unwrap();
@@ -35,7 +36,7 @@ fn a_folder_from_zookeeper_is_left_alone_until_it_was_migrated() {
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), old);
         assert!(node.data().join("orders-0").exists());
     }
-    // The state after a migration by Kafka: the broker has followed the controllers.
+    // The state after a migration by Kafka: the broker has replicated the controllers' metadata log.
     std::fs::remove_dir(node.data().join("orders-0")).unwrap();
     std::fs::write(&meta, "version=1\ncluster.id=b3R0bGEtdGVzdC1jbHVzdA\nnode.id=1\n").unwrap();
     node.start_as(ottla_testkit::Kind::Ottla).unwrap();
@@ -54,5 +55,5 @@ fn a_directory_that_is_named_twice_is_told_from_another_nodes() {
     std::os::unix::fs::symlink(&data, &link).unwrap();
     let dirs = format!("log.dirs={},{}", data.display(), link.display());
     let ran = ottla(&["server", "--override", &dirs]).unwrap();
-    check_failure(&dirs, &ran, 7, &["are the same", "Name it once"]).unwrap();
+    check_failure(&dirs, &ran, 7, &["are the same", "List the directory only once"]).unwrap();
 }

@@ -1,7 +1,8 @@
-//! Mistakes of new users, and the error messages: each situation is a command that fails, with its complete standard
-//! error and exit code in `newcomer.txt`. `UPDATE_EXPECT=1` writes that file.
+//! Common mistakes of new users, and their error messages. Each situation is a failing command, whose complete standard
+//! error and exit code are in `newcomer.txt`. `UPDATE_EXPECT=1` rewrites that file.
 //!
-//! Words in capital letters replace what differs between runs. A message is good if its reader knows what to do next.
+//! Uppercase placeholders stand for values that differ between runs. A message is good if its reader knows what to do
+//! next.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,32 +13,32 @@ use ottla_testkit::{Folder, Node, NodeOptions, run_bounded};
 
 use crate::support::{command, formatted, running, succeeds};
 
-/// Situation and command.
+/// Each entry is a situation and its command.
 const SITUATIONS: &[(&str, &str)] = &[
     (
-        "another process has the port",
+        "the port is in use",
         "server --override listeners=PLAINTEXT://TAKEN --override log.dirs=FOLDER/a --override ottla.http.listener=none",
     ),
-    ("the same, of a throw-away node", "dev --port TAKEN_PORT"),
+    ("the port of a development node is in use", "dev --port TAKEN_PORT"),
     (
-        "another process has the port of the metrics",
+        "the metrics port is in use",
         "server --override ottla.http.listener=TAKEN --override listeners=PLAINTEXT://127.0.0.1:0 --override log.dirs=FOLDER/a",
     ),
     (
-        "an address of another machine to listen on",
+        "a listener on another machine's address",
         "server --override listeners=PLAINTEXT://192.0.2.1:9092 --override log.dirs=FOLDER/a --override ottla.http.listener=none",
     ),
-    ("the configuration file is not there", "server FOLDER/nowhere.properties"),
-    ("a folder instead of a file", "server FOLDER"),
+    ("the configuration file does not exist", "server FOLDER/nowhere.properties"),
+    ("a directory instead of a file", "server FOLDER"),
     (
-        "the file for storage format is not there",
+        "the configuration file for storage format does not exist",
         "storage format -t AAAAAAAAQACAAAAAAAAAAw -c FOLDER/nowhere.properties",
     ),
-    ("a file without what a node needs", "server FOLDER/empty.properties"),
+    ("a file without the required configs", "server FOLDER/empty.properties"),
     ("a bad value", "server RUNNING --override num.partitions=many"),
     ("a value out of range", "server RUNNING --override log.segment.bytes=1"),
-    ("a key with a typing error", "server RUNNING --strict --override lsiteners=PLAINTEXT://:9092"),
-    ("an override that is none", "server RUNNING --override num.partitions"),
+    ("a misspelled key", "server RUNNING --strict --override lsiteners=PLAINTEXT://:9092"),
+    ("an override without a value", "server RUNNING --override num.partitions"),
     (
         "an advertised address that clients cannot connect to",
         "server RUNNING --override advertised.listeners=PLAINTEXT://0.0.0.0:9092",
@@ -63,49 +64,49 @@ const SITUATIONS: &[(&str, &str)] = &[
     ),
     ("a disk that was added", "server STOPPED --override log.dirs=STOPPED_DATA,FOLDER/b"),
     (
-        "a directory with other things in it",
+        "a directory with unrelated files",
         "server --override log.dirs=FOLDER/photos --override listeners=PLAINTEXT://127.0.0.1:0",
     ),
     ("a directory whose meta.properties is lost", "server STOPPED --override log.dirs=FOLDER/lost"),
     ("a directory of a newer release", "server STOPPED --override log.dirs=FOLDER/newer"),
-    ("a directory from the days of ZooKeeper", "server STOPPED --override log.dirs=FOLDER/old"),
-    ("an id that is none", "storage format -t my-cluster -c NEW"),
+    ("a directory from a ZooKeeper cluster", "server STOPPED --override log.dirs=FOLDER/old"),
+    ("an invalid cluster id", "storage format -t my-cluster -c NEW"),
     (
-        "voters that are not named",
+        "no initial voters",
         "storage format -t AAAAAAAAQACAAAAAAAAAAw -c NEW --override controller.quorum.bootstrap.servers=127.0.0.1:9093 --override controller.quorum.voters=",
     ),
     (
         "a file where a directory should be",
         "server STOPPED --override log.dirs=FOLDER/empty.properties",
     ),
-    ("nothing listens there", "-b 127.0.0.1:1 --timeout 1 topic list"),
+    ("nothing listens on the address", "-b 127.0.0.1:1 --timeout 1 topic list"),
     ("an address without a port", "-b localhost topic list"),
-    ("an address of the web", "-b http://localhost:9092/ topic list"),
-    ("something that does not answer", "-b TAKEN --timeout 1 topic list"),
+    ("a URL instead of an address", "-b http://localhost:9092/ topic list"),
+    ("a server that does not respond", "-b TAKEN --timeout 1 topic list"),
     ("a controller's listener", "-b CONTROLLER topic list"),
-    ("a topic with a typing error", "-b NODE consume ordres --from-beginning --exit-at-end"),
-    ("a topic that is not there", "-b NODE topic describe payments"),
+    ("a misspelled topic", "-b NODE consume ordres --from-beginning --exit-at-end"),
+    ("a topic that does not exist", "-b NODE topic describe payments"),
     (
-        "a topic that is not there and is not made by itself",
+        "a topic that does not exist and is not created automatically",
         "-b NODE --timeout 2 produce payments --file FOLDER/line",
     ),
-    ("a partition that is not there", "-b NODE produce orders --partition 7 --file FOLDER/line"),
+    ("a partition that does not exist", "-b NODE produce orders --partition 7 --file FOLDER/line"),
     ("a record that is too large", "-b NODE produce orders --whole --file FOLDER/large"),
-    ("a file of records that is not there", "-b NODE produce orders --file FOLDER/nowhere"),
-    ("a name that no topic can have", "-b NODE topic create my/topic"),
-    ("a topic that is there", "-b NODE topic create orders"),
+    ("an input file that does not exist", "-b NODE produce orders --file FOLDER/nowhere"),
+    ("an invalid topic name", "-b NODE topic create my/topic"),
+    ("a topic that already exists", "-b NODE topic create orders"),
     ("more replicas than brokers", "-b NODE topic create payments --replication-factor 3"),
-    ("a config with a typing error", "-b NODE config alter topic orders --set retention.mss=1"),
+    ("a misspelled config", "-b NODE config alter topic orders --set retention.mss=1"),
     ("a config with a bad value", "-b NODE topic create payments --config retention.ms=week"),
-    ("a group that is not there", "-b NODE group describe readers"),
-    ("a key that is not there", "config explain linger.ms"),
+    ("a group that does not exist", "-b NODE group describe readers"),
+    ("an unknown key", "config explain linger.ms"),
     (
         "a group on one broker with Kafka's default of three replicas",
         "-b THREE --timeout 2 consume orders --group readers --exit-at-end",
     ),
 ];
 
-/// Time limit of a command.
+/// Timeout of a command.
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
@@ -120,12 +121,12 @@ fn what_a_newcomer_gets_wrong_is_explained() {
         std::fs::write(&path, &seen).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(seen, expected, "UPDATE_EXPECT=1 writes {} anew", path.display());
+    assert_eq!(seen, expected, "run with UPDATE_EXPECT=1 to rewrite {}", path.display());
 }
 
 /// The nodes and files that the situations need.
 struct Stage {
-    /// Replacements for the words in capital letters, longer words first.
+    /// Values of the uppercase placeholders, longest placeholder first.
     words: Vec<(&'static str, String)>,
     _folder: Folder,
     _taken: TcpListener,
@@ -196,8 +197,13 @@ impl Stage {
         command.env("OTTLA_LOG", "off").env("NO_COLOR", "1");
         let ran = run_bounded(&mut command, "", LIMIT)?;
         let code = ran.code.with_context(|| format!("{situation}: killed"))?;
-        anyhow::ensure!(code != 0, "{situation}: it succeeded: {}{}", ran.stdout, ran.stderr);
-        // On a busy machine there are more messages about waiting than usual.
+        anyhow::ensure!(
+            code != 0,
+            "{situation}: the command succeeded: {}{}",
+            ran.stdout,
+            ran.stderr
+        );
+        // Drop the messages about waiting, whose number depends on the machine's load.
         let said = ran.stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
         let said = self.written(&format!("{}{}", ran.stdout, said.collect::<String>()));
         Ok(format!("# {situation}\n$ ottla {line}\n{said}exit code {code}\n\n"))
@@ -205,7 +211,7 @@ impl Stage {
 
     fn spoken(&self, word: &str) -> String {
         let mut word = word.to_owned();
-        // The scheme of a listener is in capital letters too.
+        // A listener name is uppercase too, and must not be replaced.
         for (name, value) in &self.words {
             if !word.contains(&format!("{name}:")) {
                 word = word.replace(name, value);

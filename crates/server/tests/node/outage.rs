@@ -1,4 +1,4 @@
-//! `ottla consume` and `ottla produce` continue while their broker is killed and started again.
+//! `ottla consume` and `ottla produce` keep running while their broker is killed and restarted.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use crate::support::{command, running, succeeds};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A node with the topic `t` of one partition.
+/// A node with the single-partition topic `t`.
 fn with_topic() -> Result<Node> {
     let node = running(NodeOptions::default())?;
     succeeds(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "1"], "")?;
@@ -26,7 +26,7 @@ fn lines(numbers: std::ops::Range<u32>) -> String {
     })
 }
 
-/// The output of a consumer, without its messages.
+/// The records in a consumer's output, without its status messages.
 fn records(consumer: &Process) -> String {
     let output = consumer.output();
     let records = output.lines().filter(|line| line.starts_with("record "));
@@ -43,7 +43,7 @@ fn check_consumer(group: &[&str]) -> Result<()> {
         succeeds(&["-b", &at, "produce", "t"], &lines(round * 10..round * 10 + 10))?;
         let all = lines(0..round * 10 + 10);
         let came = || {
-            // A member that has lost its session continues at the committed offset, so it may read records twice.
+            // A member that has lost its session resumes at the committed offset, so it may read records twice.
             let seen = records(&consumer);
             if group.is_empty() { seen == all } else { seen.ends_with(&all) }
         };
@@ -55,9 +55,9 @@ fn check_consumer(group: &[&str]) -> Result<()> {
             node.restart()?;
         }
     }
-    ensure!(consumer.ended().is_none(), "it ended: {}", consumer.tail());
+    ensure!(consumer.ended().is_none(), "the consumer exited: {}", consumer.tail());
     let said = consumer.output().matches("trying again").count();
-    ensure!(said == 1, "an outage is told once: {}", consumer.tail());
+    ensure!(said == 1, "the outage must be reported once: {}", consumer.tail());
     Ok(())
 }
 
@@ -71,7 +71,7 @@ fn a_member_of_a_group_goes_on() {
     check_consumer(&["--group", "g"]).unwrap();
 }
 
-/// `ottla produce`, with input that is sent in several steps.
+/// An `ottla produce` process whose input is sent incrementally.
 struct Producing(Child);
 
 impl Producing {
@@ -81,7 +81,7 @@ impl Producing {
     }
 
     fn send(&mut self, text: &str) -> Result<()> {
-        let stdin = self.0.stdin.as_mut().context("its input is closed")?;
+        let stdin = self.0.stdin.as_mut().context("stdin is closed")?;
         stdin.write_all(text.as_bytes())?;
         Ok(stdin.flush()?)
     }
@@ -89,7 +89,7 @@ impl Producing {
     fn end(mut self) -> Result<()> {
         drop(self.0.stdin.take());
         let ended = || self.0.try_wait().ok().flatten();
-        let status = wait_for("the producer to end", LIMIT, ended)?;
+        let status = wait_for("the producer to exit", LIMIT, ended)?;
         let mut said = String::new();
         if let Some(stderr) = &mut self.0.stderr {
             std::io::Read::read_to_string(stderr, &mut said)?;

@@ -1,4 +1,4 @@
-//! What a node finds in the place of a partition's directory: it serves it, or keeps it.
+//! Symbolic links and stale directories at a partition's path: the node either serves or preserves them.
 
 use std::path::PathBuf;
 
@@ -49,7 +49,10 @@ fn a_crashed_log_behind_a_dangling_link_is_neither_skipped_nor_taken_for_clean()
     node.restart()?;
     ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
     let mut names = std::fs::read_dir(&target)?.flatten().map(|entry| entry.file_name());
-    ensure!(!names.any(|name| name.to_string_lossy().ends_with(".journal")), "it uses the journal");
+    ensure!(
+        !names.any(|name| name.to_string_lossy().ends_with(".journal")),
+        "the linked partition uses the journal"
+    );
     node.kill9()?;
     std::fs::rename(&target, &unmounted)?;
     node.restart()?;
@@ -90,7 +93,7 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
         let mut names = std::fs::read_dir(node.data())?.flatten().map(|entry| entry.file_name());
         ensure!(
             names.any(|name| name.to_string_lossy().ends_with("-stray")),
-            "the old records are kept"
+            "the old records must be kept in a -stray directory"
         );
         node.stop()?;
     }

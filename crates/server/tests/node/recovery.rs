@@ -1,4 +1,4 @@
-//! Controllers that lose their disks, and the repair by the steps in `docs/quorum.md`.
+//! Controllers that lose their disks, repaired by following the steps in `docs/quorum.md`.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::support::{properties, succeeds};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The files that a voter must lose before it starts from scratch, by that page.
+/// The files that must be removed before a voter starts from scratch, according to `docs/quorum.md`.
 const OWN: [&str; 5] = [
     "__cluster_metadata-0",
     "ottla-quorum.state",
@@ -21,7 +21,7 @@ const OWN: [&str; 5] = [
     "bootstrap.checkpoint",
 ];
 
-/// The section "One damaged disk" for a dynamic quorum.
+/// Follows the documented repair of one corrupt disk in a dynamic quorum.
 fn begin_anew(cluster: &mut Dynamic, at: usize, servers: &str) -> Result<()> {
     let data = cluster.nodes[at].data();
     let away = cluster.nodes[at].folder().join("away");
@@ -36,7 +36,7 @@ fn begin_anew(cluster: &mut Dynamic, at: usize, servers: &str) -> Result<()> {
     Ok(())
 }
 
-/// J26 on two of five controllers: both refuse to start with damaged files, the others continue, and each returns with
+/// J26 on two of five controllers: both refuse to start with corrupt files, the others continue, and each rejoins with
 /// an empty disk.
 #[test]
 fn two_of_five_controllers_are_damaged_and_begin_anew() -> Result<()> {
@@ -45,7 +45,7 @@ fn two_of_five_controllers_are_damaged_and_begin_anew() -> Result<()> {
     for number in 0..5 {
         create(&observer, &format!("before-{number}"), "20")?;
     }
-    let led = leader(&observer).context("a leader")? - 1;
+    let led = leader(&observer).context("no leader")? - 1;
     let damaged = [(led, "ottla-quorum.wal"), ((led + 1) % 5, "ottla-quorum.state")];
     for (at, _) in damaged {
         cluster.nodes[at].kill9()?;
@@ -53,7 +53,10 @@ fn two_of_five_controllers_are_damaged_and_begin_anew() -> Result<()> {
     for (at, file) in damaged {
         damage(&cluster.nodes[at].data().join(file))?;
         let refused = cluster.nodes[at].start_as(Kind::Ottla).err();
-        let said = format!("{:#}", refused.with_context(|| format!("{file} is taken"))?);
+        let said = format!(
+            "{:#}",
+            refused.with_context(|| format!("the node started with a corrupt {file}"))?
+        );
         ensure!(said.contains("metadata"), "{file}: {said}");
     }
     create(&observer, "meanwhile", "1")?;
@@ -61,7 +64,7 @@ fn two_of_five_controllers_are_damaged_and_begin_anew() -> Result<()> {
         begin_anew(&mut cluster, at, observer.bootstrap())?;
         wait_for_voters(&observer, &[1, 2, 3, 4, 5])?;
     }
-    // Check that their votes count: with two others stopped, they are needed for a majority.
+    // Check that the repaired controllers vote: with two others stopped, they are needed for a majority.
     for at in [(led + 2) % 5, (led + 3) % 5] {
         cluster.nodes[at].kill9()?;
     }
@@ -71,8 +74,8 @@ fn two_of_five_controllers_are_damaged_and_begin_anew() -> Result<()> {
     Ok(())
 }
 
-/// The section "A majority lost for good": two of three disks are lost. The last controller continues alone, and then
-/// gets new ones.
+/// The documented recovery from permanently losing a majority: two of three disks are lost. The last controller
+/// continues alone, and new controllers are added later.
 #[test]
 fn a_static_quorum_goes_on_from_its_last_disk() -> Result<()> {
     let mut all = controllers(3, &NodeOptions::default())?;
@@ -97,14 +100,12 @@ fn a_static_quorum_goes_on_from_its_last_disk() -> Result<()> {
     member.start_as(Kind::Ottla)?;
     let servers = member.bootstrap().to_owned();
     let read = ["-b", &servers, "consume", "kept", "--from-beginning", "--exit-at-end"];
-    ensure!(succeeds(&read, "")? == lines, "records are gone");
+    ensure!(succeeds(&read, "")? == lines, "records were lost");
     create(&member, "alone", "1")?;
 
     // From here on controllers can be added.
     let upgrade = ["-b", &servers, "cluster", "features", "--upgrade", "kraft.version=1"];
-    wait_until("the voter to have told where it listens", LIMIT, || {
-        succeeds(&upgrade, "").is_ok()
-    })?;
+    wait_until("the voter to report its endpoints", LIMIT, || succeeds(&upgrade, "").is_ok())?;
     let first = all[0].controller().to_owned();
     for joiner in &mut all[1..] {
         let file = joiner.properties_file();

@@ -1,4 +1,4 @@
-//! Configurations and directories that a node refuses: the error message and the exit code.
+//! Configurations and directories that a node rejects: the error message and the exit code.
 
 use ottla_testkit::{Kind, Node, NodeOptions};
 
@@ -29,7 +29,7 @@ fn what_cannot_be_obeyed_ends_the_start() {
         let ran = ottla(&["server", &properties(&node), "--override", property]).unwrap();
         check_failure(property, &ran, 2, &[says]).unwrap();
     }
-    // The start has written no files.
+    // The failed startups wrote no files.
     assert!(!node.data().join("ottla-quorum.wal").exists());
 }
 
@@ -88,14 +88,15 @@ fn directories_that_are_not_ours() {
     std::fs::write(data.join("somebody"), "else's").unwrap();
     let ran = ottla(&["server", &file]).unwrap();
     let says = ["is not formatted", "`ottla storage format "];
-    check_failure("no format", &ran, 1, &says).unwrap();
+    check_failure("not formatted", &ran, 1, &says).unwrap();
 
     node.format(Kind::Ottla).unwrap();
     let meta = data.join("meta.properties");
     let good = std::fs::read_to_string(&meta).unwrap();
     std::fs::write(&meta, good.replace("node.id=1", "node.id=4")).unwrap();
     let ran = ottla(&["server", &file]).unwrap();
-    check_failure("another node's", &ran, 7, &["belongs to node 4, not 1", "node.id"]).unwrap();
+    check_failure("another node's directory", &ran, 7, &["belongs to node 4, not 1", "node.id"])
+        .unwrap();
 
     std::fs::write(&meta, "no properties at all").unwrap();
     let ran = ottla(&["server", &file]).unwrap();
@@ -110,7 +111,7 @@ fn directories_that_are_not_ours() {
     let both = format!("log.dirs={},{}", data.display(), other.display());
     let ran = ottla(&["server", &file, "--override", &both]).unwrap();
     let says = ["belongs to cluster AAAAAAAAQACAAAAAAAAAAw, not", "log.dirs"];
-    check_failure("another cluster's", &ran, 7, &says).unwrap();
+    check_failure("another cluster's directory", &ran, 7, &says).unwrap();
     assert_eq!(std::fs::read_to_string(data.join("somebody")).unwrap(), "else's");
 }
 
@@ -130,5 +131,5 @@ fn a_broker_that_finds_no_controller_gives_up() {
     arguments.extend(others.iter().flatten().map(String::as_str));
     let ran = ottla(&arguments).unwrap();
     let says = ["no controller took this broker's registration within 500 ms"];
-    check_failure("a broker", &ran, 1, &says).unwrap();
+    check_failure("broker without a controller", &ran, 1, &says).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Listeners that protect a node: who gets in, and what the others are told.
+//! Secured listeners: which clients can authenticate, and which errors the others receive.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -13,7 +13,7 @@ use crate::support::{binary, check_failure, command, formatted, properties, succ
 const LIMIT: Duration = Duration::from_secs(40);
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
-/// A node with one listener for clients, which is protected.
+/// A node with one secured client listener.
 pub(crate) struct Secured {
     pub(crate) node: Node,
     pub(crate) process: Process,
@@ -38,32 +38,32 @@ impl Secured {
         let node = formatted(options)?;
         let arguments = ["server", &properties(&node)];
         let process = Process::start(&mut command(&arguments), &node.folder().join("own.log"))?;
-        wait_until("it to be ready", LIMIT, || process.output().contains(" ready"))
+        wait_until("the node to be ready", LIMIT, || process.output().contains(" ready"))
             .with_context(|| tail(&process.output()))?;
         Ok(Self { node, process, address: format!("127.0.0.1:{port}") })
     }
 
-    /// A file with settings of a client.
+    /// Writes a client properties file.
     pub(crate) fn client(&self, name: &str, settings: &[&str]) -> Result<PathBuf> {
         let path = self.node.folder().join(name);
         fs::write(&path, settings.join("\n"))?;
         Ok(path)
     }
 
-    /// Runs a command of a client with these settings.
+    /// Runs a client command with this properties file.
     pub(crate) fn run(&self, client: &PathBuf, arguments: &[&str], stdin: &str) -> Result<Ran> {
         let mut command = command(&["-b", &self.address, "--timeout", "10"]);
         run_bounded(command.arg("--command-config").arg(client).args(arguments), stdin, LIMIT)
     }
 }
 
-/// The end of a log.
+/// The last lines of a log.
 fn tail(log: &str) -> String {
     let last: Vec<_> = log.lines().rev().take(20).collect();
     last.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
 
-/// Settings of a client that logs in with a password.
+/// Client properties for authenticating with SASL/PLAIN.
 fn with_password(user: &str, password: &str) -> [String; 3] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
@@ -100,7 +100,7 @@ fn only_users_with_their_password_get_in() -> Result<()> {
     }
     let open = node.client("open", &[])?;
     let ran = node.run(&open, &["topic", "list"], "")?;
-    ensure!(ran.code != Some(0), "a client without a login was served: {}", ran.stdout);
+    ensure!(ran.code != Some(0), "an unauthenticated client was served: {}", ran.stdout);
     let log = node.process.output();
     ensure!(
         log.contains("authentication failed: the user is unknown or the password is wrong"),
@@ -148,7 +148,8 @@ fn tools_take_their_login_from_a_jaas_file_or_a_config_provider() -> Result<()> 
     Ok(())
 }
 
-/// A store of the crate `tls`; its README says how it was made. Every password is `secret`.
+/// The path of a key store or trust store in the `tls` crate, whose README explains how it was created. Every password
+/// is `secret`.
 fn store(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
@@ -191,7 +192,7 @@ fn certificates_open_an_encrypted_listener() -> Result<()> {
     let distrusting =
         node.client("distrusting", &[known[0], &other, "ssl.truststore.type=PEM", &own, known[4]])?;
     let ran = node.run(&distrusting, &["topic", "list"], "")?;
-    check_failure("a client that trusts another authority", &ran, 4, &["certificate"])
+    check_failure("a client that trusts a different CA", &ran, 4, &["certificate"])
 }
 
 #[test]
@@ -225,7 +226,7 @@ fn scram_users_are_there_from_the_first_start() -> Result<()> {
     )
 }
 
-/// The settings in `docs/security.md`, with the stores of the crate `tls`.
+/// A properties block from `docs/security.md`, using the stores in the `tls` crate.
 fn documented(at: usize) -> Vec<(String, String)> {
     let page = include_str!("../../../../docs/security.md").replace("/etc/ottla/", &store(""));
     let block = page.split("```properties\n").nth(at).unwrap().split("```").next().unwrap();
@@ -260,11 +261,11 @@ fn the_page_leads_to_users_with_rights() -> Result<()> {
     succeeds(&admin, &["acl", "grant", "ada", "read", "--group", "billing"], "")?;
     let listed = succeeds(&admin, &["acl", "list"], "")?;
     ensure!(listed.contains("orders") && listed.contains("billing"), "{listed}");
-    ensure!(succeeds(&ada, &read, "")? == "one\n", "what was granted");
+    ensure!(succeeds(&ada, &read, "")? == "one\n", "ada must be able to read after the grant");
     let ran = node.run(&ada, &["produce", "orders"], "two\n")?;
     check_failure("ada may not write", &ran, 5, &["topic orders"])?;
     check_failure(
-        "its own user",
+        "deleting the current user",
         &node.run(&admin, &["user", "delete", "admin"], "")?,
         2,
         &["--yes"],
@@ -275,7 +276,7 @@ fn the_page_leads_to_users_with_rights() -> Result<()> {
     Ok(())
 }
 
-/// Each connection between the nodes is encrypted and begins with a login, which must be repeated every second.
+/// Each connection between the nodes is encrypted and authenticated, and must re-authenticate every second.
 #[test]
 fn nodes_that_log_in_at_each_other_are_a_cluster() -> Result<()> {
     let users = format!(
@@ -331,7 +332,7 @@ fn nodes_that_log_in_at_each_other_are_a_cluster() -> Result<()> {
         if round == 2 {
             processes[1].kill9()?;
         }
-        // Logins end meanwhile, and the nodes repeat them.
+        // Sessions expire meanwhile, and the nodes re-authenticate.
         std::thread::park_timeout(Duration::from_millis(700));
     }
     let read = succeeds(&["consume", "t", "--from-beginning", "--exit-at-end"], "")?;

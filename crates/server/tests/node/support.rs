@@ -1,4 +1,4 @@
-//! Helpers for all modules: the binary of this build, and checks of its output.
+//! Helpers shared by all modules: running the binary under test and checking its output.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,10 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, Kind, Node, NodeOptions, Ran, run_bounded, use_binary};
 use serde_json::Value;
 
-/// Time limit of a command on a loaded machine.
+/// Timeout of a command, long enough for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The binary that belongs to these tests.
+/// The binary built with these tests.
 pub(crate) fn binary() -> PathBuf {
     let path = PathBuf::from(env!("CARGO_BIN_EXE_ottla"));
     use_binary(path.clone());
@@ -27,12 +27,12 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(crate) fn ottla(arguments: &[&str]) -> Result<Ran> {
     ottla_with(arguments, "")
 }
 
-/// Runs a command with a standard input.
+/// Runs a command with the given standard input.
 pub(crate) fn ottla_with(arguments: &[&str], stdin: &str) -> Result<Ran> {
     run_bounded(&mut command(arguments), stdin, LIMIT)
 }
@@ -40,11 +40,11 @@ pub(crate) fn ottla_with(arguments: &[&str], stdin: &str) -> Result<Ran> {
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn succeeds(arguments: &[&str], stdin: &str) -> Result<String> {
     let ran = ottla_with(arguments, stdin)?;
-    ensure!(ran.code == Some(0), "{arguments:?} ended with {:?}: {}", ran.code, ran.stderr);
+    ensure!(ran.code == Some(0), "{arguments:?} exited with {:?}: {}", ran.code, ran.stderr);
     Ok(ran.stdout)
 }
 
-/// As [`succeeds`], at these brokers and with this file of settings.
+/// As [`succeeds`], with these bootstrap servers and this client properties file.
 pub(crate) fn succeeds_with(
     settings: &Path,
     brokers: &str,
@@ -77,16 +77,20 @@ pub(crate) fn running(options: NodeOptions) -> Result<Node> {
     Ok(node)
 }
 
-/// The path of its `server.properties`, as an argument.
+/// The path of a node's `server.properties`, as a command-line argument.
 pub(crate) fn properties(node: &Node) -> String {
     node.properties_file().display().to_string()
 }
 
 /// Checks the exit code and the standard error of a command that has failed.
 pub(crate) fn check_failure(what: &str, ran: &Ran, code: i32, says: &[&str]) -> Result<()> {
-    ensure!(ran.code == Some(code), "{what} ended with {:?}: {}", ran.code, ran.stderr);
+    ensure!(ran.code == Some(code), "{what} exited with {:?}: {}", ran.code, ran.stderr);
     for text in says {
-        ensure!(ran.stderr.contains(text), "{what} does not say {text:?}: {}", ran.stderr);
+        ensure!(
+            ran.stderr.contains(text),
+            "{what}: stderr does not contain {text:?}: {}",
+            ran.stderr
+        );
     }
     Ok(())
 }
@@ -98,12 +102,12 @@ pub(crate) fn http_get(address: &str, path: &str) -> Result<(u16, String)> {
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no head")?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no end of the HTTP headers")?;
     let status = head.split(' ').nth(1).context("no status")?.parse()?;
     Ok((status, body.to_owned()))
 }
 
-/// The value of a metric of a node, by name and labels.
+/// The value of a node's metric, selected by name and labels.
 pub(crate) fn metric(cluster: &Cluster, node: u64, series: &str) -> Option<f64> {
     let (_, text) = http_get(cluster.of(node)["http"].as_str()?, "/metrics").ok()?;
     let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok();

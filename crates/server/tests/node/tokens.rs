@@ -1,4 +1,5 @@
-//! Listeners that take tokens of an identity provider (OAUTHBEARER), and nodes that log in with them at each other.
+//! Listeners that accept tokens from an identity provider (OAUTHBEARER), and nodes that authenticate to each other with
+//! them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use crate::support::{binary, check_failure, command, properties, succeeds_with};
 const LIMIT: Duration = Duration::from_secs(40);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
-/// Settings of a node for which this provider makes tokens, also its own.
+/// Options for a node that validates this provider's tokens, and obtains its own tokens from it.
 fn trusting(provider: &IdentityProvider) -> NodeOptions {
     let module = format!("{PACKAGE}.OAuthBearerLoginModule required;");
     let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
@@ -32,7 +33,7 @@ fn trusting(provider: &IdentityProvider) -> NodeOptions {
         .with("sasl.oauthbearer.client.credentials.client.secret", "node's")
 }
 
-/// Settings of a client that asks the provider for tokens.
+/// Properties for a client that requests tokens from the provider.
 fn asking(provider: &IdentityProvider, name: &str, password: &str) -> [String; 4] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
@@ -45,7 +46,7 @@ fn asking(provider: &IdentityProvider, name: &str, password: &str) -> [String; 4
     ]
 }
 
-/// A node, and clients that show it a given token.
+/// A node, with helpers that run clients against it with a given token.
 struct Bench {
     node: Secured,
     number: usize,
@@ -84,12 +85,12 @@ impl Bench {
 fn only_tokens_of_the_provider_open_a_listener() -> Result<()> {
     let provider = IdentityProvider::start(&[("ada", "hush")])?;
     let stranger = IdentityProvider::start(&[])?;
-    // A node starts without its provider, and lets clients in as soon as that is there.
+    // A node starts while its provider is down, and authenticates clients as soon as the provider is back.
     provider.set_down(true);
     let node = Secured::start("SASL_PLAINTEXT", trusting(&provider))?;
     let mut bench = Bench { node, number: 0 };
     let early = bench.show(&provider.token("ada", &json!({}))?)?;
-    check_failure("a token without keys", &early, 5, &["invalid_token"])?;
+    check_failure("a token before the JWKS is loaded", &early, 5, &["invalid_token"])?;
     let says = "keys of the identity provider cannot be fetched; no client can log in";
     ensure!(bench.log().contains(says), "{}", bench.log());
     provider.set_down(false);
@@ -97,7 +98,10 @@ fn only_tokens_of_the_provider_open_a_listener() -> Result<()> {
     let asked = provider.requests("/token");
     let produced = bench.node.run(&ada, &["produce", "t"], "a\n")?;
     ensure!(produced.code == Some(0), "{}", produced.stderr);
-    ensure!(provider.requests("/token") == asked + 1, "a token is for all connections");
+    ensure!(
+        provider.requests("/token") == asked + 1,
+        "one token must be reused for all connections"
+    );
     let ran = bench.list(&asking(&provider, "ada", "hash"))?;
     check_failure("a wrong password", &ran, 1, &["no token from http://", "401 (invalid_client)"])?;
 
@@ -122,24 +126,31 @@ fn keys_may_change_and_the_provider_may_go_away() -> Result<()> {
     let node = Secured::start("SASL_PLAINTEXT", trusting(&provider))?;
     let mut bench = Bench { node, number: 0 };
     let old = provider.token("ada", &json!({}))?;
-    ensure!(bench.show(&old)?.code == Some(0), "the first key");
+    ensure!(
+        bench.show(&old)?.code == Some(0),
+        "a token signed with the first key must be accepted"
+    );
     provider.change_key()?;
     let new = provider.token("ada", &json!({}))?;
     let ran = bench.show(&new)?;
-    ensure!(ran.code == Some(0), "a new key is known with its first token: {}", ran.stderr);
-    check_failure("a key that is gone", &bench.show(&old)?, 5, &["invalid_token"])?;
+    ensure!(ran.code == Some(0), "a new key must be fetched on its first use: {}", ran.stderr);
+    check_failure("a retired key", &bench.show(&old)?, 5, &["invalid_token"])?;
 
     let fetched = provider.requests("/keys");
     for _ in 0..8 {
-        // The provider has never had these.
+        // The provider has never published these keys.
         (0..3).try_for_each(|_| stranger.change_key())?;
-        check_failure("no key", &bench.show(&stranger.token("eve", &json!({}))?)?, 5, &[])?;
+        check_failure("an unknown key", &bench.show(&stranger.token("eve", &json!({}))?)?, 5, &[])?;
     }
     let more = provider.requests("/keys") - fetched;
-    ensure!(more <= 4, "invented keys have caused {more} fetches");
+    ensure!(more <= 4, "unknown keys caused {more} JWKS fetches");
     provider.set_down(true);
     let ran = bench.show(&new)?;
-    ensure!(ran.code == Some(0), "keys outlive their provider: {}", ran.stderr);
+    ensure!(
+        ran.code == Some(0),
+        "cached keys must work while the provider is down: {}",
+        ran.stderr
+    );
     Ok(())
 }
 
@@ -158,7 +169,7 @@ fn keys_may_be_in_a_file() -> Result<()> {
         provider.change_key()?;
         fs::write(&file, provider.keys())?;
     }
-    ensure!(provider.requests("/keys") == 0, "the file is enough");
+    ensure!(provider.requests("/keys") == 0, "the JWKS must be read only from the file");
     Ok(())
 }
 
@@ -190,7 +201,7 @@ fn nodes_log_in_at_each_other_with_tokens() -> Result<()> {
     let succeeds = |arguments: &[&str], stdin: &str| succeeds_with(&client, &at, arguments, stdin);
     succeeds(&["topic", "create", "t", "-r", "3", "--config", "min.insync.replicas=3"], "")?;
     let mut sent = String::new();
-    // Longer than a token lives.
+    // Run for longer than a token's lifetime.
     for round in 0..12 {
         let line = format!("round {round}\n");
         succeeds(&["produce", "t", "--acks", "all"], &line)?;

@@ -1,7 +1,7 @@
-//! Kafka's tools, called by their names and ended by signals: input that was read is sent, and records that were
-//! printed are committed.
+//! Kafka's tools, invoked by their script names and stopped by signals: input that was read is sent, and records that
+//! were printed are committed.
 //!
-//! Crate `conformance` compares their command lines with Kafka's.
+//! The `conformance` crate compares their command lines with Kafka's.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -25,7 +25,7 @@ fn a_producer_that_is_told_to_end_sends_what_it_has_read() -> Result<()> {
     let node = running(NodeOptions::default())?;
     let folder = Folder::new("tools")?;
     let mut command = tool(&folder, "kafka-console-producer.sh")?;
-    // Without the signal it would run for a minute.
+    // Without the signal the producer would run for a minute.
     command.args([
         "--bootstrap-server",
         node.bootstrap(),

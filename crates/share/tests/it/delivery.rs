@@ -1,4 +1,4 @@
-//! What members get of a log with batches of ten records.
+//! Record delivery to members, from a log with batches of ten records.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl Queue {
         }
     }
 
-    /// Each range as `first..end x deliveries`.
+    /// Acquires records and formats each range as `first..end x deliveries`.
     fn fetch(&mut self, member: &str, mode: Mode, records: u32) -> String {
         let Some(wanted) = self.core.wanted(&self.rules, records) else { return String::new() };
         let end = Offset(wanted.end.0.next_multiple_of(10));
@@ -57,9 +57,17 @@ fn the_modes_and_the_limit_of_records_in_flight() {
     assert_eq!(queue.fetch("b", Mode::BatchOptimized, 3), "3..10x1");
     assert_eq!(queue.fetch("c", Mode::BatchOptimized, 500), "10..30x1");
     queue.ack("c", &[(10, 30, Ack::Accept)]).unwrap();
-    assert_eq!(queue.fetch("c", Mode::BatchOptimized, 500), "", "the oldest record holds up all");
+    assert_eq!(
+        queue.fetch("c", Mode::BatchOptimized, 500),
+        "",
+        "the oldest incomplete record should block the in-flight window"
+    );
     queue.ack("b", &[(3, 5, Ack::Release), (5, 10, Ack::Reject)]).unwrap();
-    assert_eq!(queue.fetch("c", Mode::BatchOptimized, 500), "", "the release is not stored");
+    assert_eq!(
+        queue.fetch("c", Mode::BatchOptimized, 500),
+        "",
+        "a release must be persisted before redelivery"
+    );
     let update = queue.core.unsaved().unwrap().1;
     assert_eq!(
         (update.start, update.complete, update.batches.len()),
@@ -135,7 +143,11 @@ fn an_administrator_frees_a_record_or_sends_it_to_the_dead_letters() {
     assert_eq!([overrule(0, false), overrule(3, true)], [Err(ShareError::NotInFlight); 2]);
     assert_eq!(queue.ack("a", &[(1, 2, Ack::Accept)]), Err(ShareError::NotHeld));
     queue.ack("a", &[(2, 3, Ack::Release)]).unwrap();
-    assert_eq!(queue.core.dead_letters(&queue.rules), [], "nothing is stored yet");
+    assert_eq!(
+        queue.core.dead_letters(&queue.rules),
+        [],
+        "no dead letter is due before the state is persisted"
+    );
     queue.save();
     assert_eq!(queue.fetch("b", Mode::RecordLimit, 1), "1..2x2");
     let letters = queue.core.dead_letters(&queue.rules);

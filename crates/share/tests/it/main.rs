@@ -1,6 +1,6 @@
-//! Share-partitions and their coordinator, alone and together.
+//! Tests of share-partitions and the share coordinator, separately and together.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by its panic")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod delivery;
 mod simulation;

@@ -1,8 +1,10 @@
-//! Members, a leader and a share coordinator, all of which die, with a network that loses, delays and repeats requests.
+//! Simulates members, a leader and a share coordinator, all of which crash, over a network that loses, delays and
+//! duplicates requests.
 //!
-//! What must hold: a record whose acknowledgement was confirmed never comes again; no record is with two members of
-//! one leader within its lock; delivery counts never fall; and in the end every record was accepted, rejected, or
-//! delivered as often as it may be. With dead letters, every record was accepted or has its letter, and none comes after that.
+//! Invariants: a record whose acknowledgement was confirmed is never redelivered; under one leader, no record is
+//! acquired by two members within the lock duration; delivery counts never decrease; and eventually every record is
+//! accepted, is rejected, or reaches the delivery count limit. With a dead-letter queue, every record is accepted or
+//! dead-lettered, and none is delivered after that.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +24,7 @@ use ottla_types::{
 
 const RECORDS: u64 = 300;
 
-/// The coordinator's partition: its batches, with their ends.
+/// The coordinator's partition: its batches, each with its end offset.
 #[derive(Default)]
 struct StateLog {
     batches: Vec<(Offset, Bytes)>,
@@ -59,13 +61,13 @@ impl Log for StateLog {
     }
 }
 
-/// Which leader has asked, and for which revision, unless it reads.
+/// The epoch of the requesting leader, and the revision being written (`None` for a read).
 type Caller = (LeaderEpoch, Option<Revision>);
 
 #[derive(Clone, Default)]
 struct Seen {
     deliveries: u16,
-    /// Member, leader and end of the last lock.
+    /// The member, leader epoch and expiry of the last lock.
     lock: Option<(usize, LeaderEpoch, MonoTime)>,
     is_ended_by_a_member: bool,
     is_accepted: bool,
@@ -134,7 +136,7 @@ impl World {
         world
     }
 
-    /// Any number of the uncommitted batches survive.
+    /// Fails over to a new coordinator. A random prefix of the uncommitted batches survives.
     fn replace_coordinator(&mut self) {
         while self.log.committed < self.log.end() && self.random.once_in(2) {
             self.log.batches.pop();
@@ -195,13 +197,23 @@ impl World {
         );
         for one in got {
             for seen in &mut self.seen[places(&one.offsets)] {
-                assert!(!seen.is_confirmed && !seen.has_letter, "{one:?} comes again");
-                assert!(seen.deliveries <= one.deliveries, "{one:?} after {}", seen.deliveries);
-                assert!(one.deliveries <= self.rules.deliveries_max, "{one:?} is too often");
+                assert!(
+                    !seen.is_confirmed && !seen.has_letter,
+                    "{one:?} was redelivered after it was complete"
+                );
+                assert!(
+                    seen.deliveries <= one.deliveries,
+                    "the delivery count of {one:?} decreased from {}",
+                    seen.deliveries
+                );
+                assert!(
+                    one.deliveries <= self.rules.deliveries_max,
+                    "{one:?} exceeds the delivery count limit"
+                );
                 assert!(
                     seen.lock
                         .is_none_or(|(_, epoch, end)| epoch < self.epoch || end <= self.now.mono),
-                    "{one:?} is locked"
+                    "{one:?} was delivered while it was still locked"
                 );
                 (seen.deliveries, seen.lock) = (
                     one.deliveries,
@@ -234,7 +246,8 @@ impl World {
             return;
         };
         for seen in &mut self.seen[places(&offsets)] {
-            // An acknowledgement of a record that is long complete succeeds, whichever member held it.
+            // Acknowledging a record that is already below the start offset succeeds, regardless of which member
+            // acquired it.
             let was_held = seen.lock.take_if(|lock| lock.0 == number).is_some();
             seen.is_ended_by_a_member |= was_held && matches!(ack, Ack::Accept | Ack::Reject);
             seen.is_accepted |= was_held && ack == Ack::Accept;
@@ -263,7 +276,7 @@ impl World {
         }
     }
 
-    /// The leader may die before it learns that a letter is written.
+    /// Writes the due dead letters. The leader may crash before it learns that one was written.
     fn write_letters(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         for letters in leader.dead_letters(&self.rules) {
@@ -336,13 +349,13 @@ fn nothing_is_lost_and_nothing_confirmed_comes_again() {
             world.step(false);
             world.is_done()
         });
-        assert!(ends, "the queue stands still");
+        assert!(ends, "the share-partition has stalled");
         let lost = |it: &Seen| match world.rules.dead_letters {
             true => !it.is_accepted && !it.has_letter,
             false => !it.is_ended_by_a_member && it.deliveries < world.rules.deliveries_max,
         };
-        assert_eq!(world.seen.iter().position(lost), None, "a record is lost");
+        assert_eq!(world.seen.iter().position(lost), None, "a record was lost");
         pruned += world.log.start.0;
     }
-    assert!(0 < pruned, "old state is never deleted");
+    assert!(0 < pruned, "old state was never pruned");
 }

@@ -1,5 +1,5 @@
-//! The leader's side of transactions: one begins in a partition only after its coordinator has added the partition, and
-//! ends with the coordinator's marker.
+//! Transactions at the partition leader: a transaction begins in a partition only after its coordinator has added the
+//! partition, and ends with the coordinator's marker.
 
 use bytes::Bytes;
 use ottla_group::{EndTransaction, Request as GroupRequest, TransactionProducer, TxnOffsetCommit};
@@ -18,20 +18,20 @@ use super::transactions::{TRANSACTIONS, only};
 use super::{Message, Out};
 use crate::event::Partition;
 
-/// A write of a producer in a transaction.
+/// A transactional write from a producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
-    /// The node or client that gets the answer.
+    /// The node or client that receives the response.
     pub(super) from: usize,
     pub(super) number: u64,
     pub(super) id: TransactionalId,
     pub(super) producer: Credentials,
-    /// Sequence of the first record.
+    /// The sequence number of the first record.
     pub(super) first: Sequence,
     pub(super) what: What,
 }
 
-/// Records for a partition, or offsets of a group.
+/// Records for a partition, or a group's offsets.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Records(Partition, Bytes),
@@ -42,9 +42,10 @@ pub(crate) enum What {
 pub(crate) type Held = (TransactionGuard, Write);
 
 impl Broker {
-    /// Takes a write in a transaction; asks the coordinator first if it is the transaction's first one here.
+    /// Handles a transactional write. The transaction's first write to a partition waits for the coordinator to add the
+    /// partition.
     pub(super) fn write(&mut self, write: Write, now: Now, out: &mut Out) {
-        // A fenced broker does not answer; clients try again later.
+        // A fenced broker does not respond; its clients retry.
         let Some(process) = self.process.as_mut().filter(|process| !process.fenced) else { return };
         let partition = match &write.what {
             What::Records(partition, _) => Some(*partition),
@@ -75,7 +76,7 @@ impl Broker {
         out.send(self.at, super::place(coordinator), message);
     }
 
-    /// Takes a coordinator's answer, and goes on with the write that waits for it.
+    /// Handles the transaction coordinator's response and resumes the write that waits for it.
     pub(super) fn coordinated(
         &mut self,
         number: u64,
@@ -117,7 +118,7 @@ impl Broker {
         self.after(now, out);
     }
 
-    /// Appends a batch, and answers once it is committed.
+    /// Appends a batch and responds once it is committed.
     pub(super) fn append_for(
         &mut self,
         who: (usize, u64),
@@ -146,7 +147,7 @@ impl Broker {
         out.send(self.at, write.from, Message::Written { number, result });
     }
 
-    /// Writes the marker of a coordinator, which ends a transaction in a partition.
+    /// Appends a coordinator's marker, which ends a transaction in a partition.
     pub(super) fn mark(
         &mut self,
         who: (usize, u64),

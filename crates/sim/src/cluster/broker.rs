@@ -1,5 +1,5 @@
-//! One broker: a process above a simulated disk, with a minimal shell around the real cores. It registers, follows the
-//! metadata of its node, leads and follows partitions.
+//! A simulated broker: a minimal driver around the real state machines, on a simulated disk. It registers, follows its
+//! node's metadata, and leads and follows partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -42,7 +42,7 @@ const DATA: &str = "data";
 const HEARTBEAT: Duration = Duration::from_millis(1_500);
 const RETRY: Duration = Duration::from_millis(400);
 const UPKEEP: Duration = Duration::from_millis(2_000);
-/// A request to the controller that is not answered within this time is sent again.
+/// A controller request is retried if it gets no response within this time.
 pub(super) const PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// A broker, running or not.
@@ -50,9 +50,9 @@ pub(crate) struct Broker {
     pub(super) at: usize,
     pub(super) node: NodeId,
     disk: SimStorage,
-    /// Counts the starts, so that steps for an earlier process are dropped.
+    /// Incremented at each start and stop, so that steps for an earlier process are dropped.
     pub(super) life: u64,
-    /// Counts the requests to other brokers, over all lives of this one.
+    /// The id of the last request to another broker; not reset by a restart.
     pub(super) numbers: u64,
     pub(super) process: Option<Process>,
 }
@@ -60,19 +60,19 @@ pub(crate) struct Broker {
 /// A running broker.
 pub(crate) struct Process {
     pub(super) incarnation: IncarnationId,
-    /// The broker epoch of the last process, if that stopped cleanly.
+    /// The broker epoch of the previous process, if it shut down cleanly.
     pub(super) previous: Option<BrokerEpoch>,
     pub(super) epoch: Option<BrokerEpoch>,
     pub(super) fenced: bool,
-    /// When the last heartbeat was sent that the controller has answered.
+    /// When the last acknowledged heartbeat was sent.
     heard: MonoTime,
-    /// The metadata that is effective.
+    /// The published metadata.
     pub(super) image: ClusterImage,
     directory: LogDirectory<SimStorage>,
     left: Left,
     pub(super) replicas: BTreeMap<Partition, Replica>,
     pub(super) sources: BTreeMap<NodeId, Source>,
-    /// Partitions that want their ISR changed, and whether the controller is being asked.
+    /// Partitions that need an ISR change. The next field is the id of the AlterPartition request in flight.
     pub(super) wants: BTreeSet<Partition>,
     pub(super) asking: Option<u64>,
     pub(super) asked: u64,
@@ -80,15 +80,15 @@ pub(crate) struct Process {
     pub(super) groups: Option<Coordinator<GroupShard>>,
     pub(super) transactions: Option<Coordinator<TxnShard>>,
     pub(super) shares: Option<ShareBroker>,
-    /// Requests of the transaction coordinator that are under way.
+    /// The transaction coordinator's requests in flight.
     pub(super) outgoing: Outgoing,
-    /// The last producer id that it was given.
+    /// The last producer id that the controller allocated to this broker.
     pub(super) producer_id: Option<ProducerId>,
-    /// Writes that wait for the answer of a transaction coordinator.
+    /// Writes that wait for a transaction coordinator's response.
     pub(super) held: BTreeMap<u64, Held>,
 }
 
-/// What an earlier process left on disk.
+/// The clean-shutdown marker and checkpoints that the previous process left on disk.
 struct Left {
     clean: bool,
     recovery_points: Offsets,
@@ -106,7 +106,8 @@ impl Broker {
         let directory = LogDirectory::open(Arc::new(self.disk.clone()), Path::new(DATA));
         let directory = directory.expect("the directory can be opened");
         let mark = directory.take_clean_mark().expect("the disk can be read");
-        let checkpoint = |which| directory.read_checkpoint(which).expect("checkpoints are whole");
+        let checkpoint =
+            |which| directory.read_checkpoint(which).expect("the checkpoints are intact");
         let left = Left {
             clean: mark.is_some(),
             recovery_points: checkpoint(Checkpoint::RecoveryPoints),
@@ -139,19 +140,19 @@ impl Broker {
         out.step(UPKEEP, Step::Upkeep { at: self.at, life: self.life });
     }
 
-    /// Ends the process without warning; `mode` says how much of the unsynced data is left.
+    /// Kills the process; `mode` determines how much unsynced data survives.
     pub(super) fn crash(&mut self, mode: CrashMode) {
         self.process = None;
         self.life += 1;
         self.disk = self.disk.crash(mode);
     }
 
-    /// Stops in order: everything is written, and a mark tells the next process so.
+    /// Shuts down cleanly: syncs all logs, then writes the checkpoints and the clean-shutdown marker.
     pub(super) fn stop(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         self.life += 1;
         if process.image.end() == Offset::ZERO {
-            // It has opened no logs: those that were unclean stay so.
+            // No logs were opened, so those that needed recovery still need it.
             return;
         }
         for replica in process.replicas.values_mut() {
@@ -162,9 +163,9 @@ impl Broker {
         process.directory.write_clean_mark(mark).expect("the simulated disk does not fail");
     }
 
-    /// Describes the state of the broker for the report of a failed run.
+    /// Describes the broker's state for the report of a failed run.
     pub(super) fn describe(&self) -> String {
-        let Some(process) = &self.process else { return format!("{} is down", self.node) };
+        let Some(process) = &self.process else { return format!("broker {} is down", self.node) };
         let Process { epoch, fenced, asking, wants, image, replicas, .. } = process;
         let logs = replicas.values().map(|replica| {
             let (role, end) = (replica.role().epoch(), replica.log().end_offset());
@@ -172,10 +173,13 @@ impl Broker {
         });
         let logs = logs.collect::<Vec<_>>().join(", ");
         let (node, at) = (self.node, image.end());
-        format!("{node} at {at} {epoch:?} fenced {fenced} asks {asking:?} wants {wants:?}: {logs}")
+        format!(
+            "broker {node} (metadata offset {at}, epoch {epoch:?}, fenced {fenced}, AlterPartition in flight \
+             {asking:?}, pending ISR changes {wants:?}): {logs}"
+        )
     }
 
-    /// Asks the controller to register this broker, or sends it a heartbeat.
+    /// Sends a registration request or a heartbeat to the controller.
     pub(super) fn beat(&mut self, now: MonoTime, out: &mut Out) {
         let Some(process) = &self.process else { return };
         let request = match process.epoch {
@@ -195,13 +199,13 @@ impl Broker {
         out.step(pause, Step::Beat { at: self.at, life: self.life });
     }
 
-    /// Takes the controller's answer to [`Self::beat`].
+    /// Handles the controller's response to [`Self::beat`].
     pub(super) fn beaten(&mut self, response: &Response, asked: MonoTime, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         match response {
             Response::BrokerRegistered(epoch) if process.epoch.is_none() => {
                 process.epoch = Some(*epoch);
-                out.line(self.at, format!("is registered as {epoch}"));
+                out.line(self.at, format!("is registered with broker epoch {epoch}"));
             }
             Response::Heartbeat(reply) => {
                 process.fenced = reply.fenced;
@@ -219,7 +223,7 @@ impl Broker {
         }
     }
 
-    /// Makes newer metadata effective, as the publisher does.
+    /// Applies a new metadata image, like the real metadata publisher.
     pub(super) fn publish(&mut self, image: ClusterImage, now: Now, terms: Terms, out: &mut Out) {
         let Self { node, process: Some(process), .. } = self else { return };
         let first = process.image.end() == Offset::ZERO;
@@ -248,7 +252,7 @@ impl Broker {
                 let replica = process.open(&name, id, &replication, terms, now);
                 process.replicas.insert(id, replica);
             }
-            let replica = process.replicas.get_mut(&id).expect("it is there");
+            let replica = process.replicas.get_mut(&id).expect("the replica was opened above");
             if replica.follow_metadata(&replication, now.mono) {
                 process.wants.insert(id);
             }
@@ -271,7 +275,7 @@ impl Broker {
         self.after(now, out);
     }
 
-    /// Does the regular work: checks for lagging followers, writes checkpoints, deletes old records.
+    /// Runs periodic housekeeping: checks for lagging followers, writes checkpoints and deletes expired segments.
     pub(super) fn upkeep(&mut self, now: Now, random: &mut Random, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         process.delete_expired(now.wall);
@@ -287,8 +291,8 @@ impl Broker {
         self.after(now, out);
     }
 
-    /// Executes what replicas want after a change: syncs, answers to producers, requests to the controller, and answers
-    /// to followers that wait for records.
+    /// Does the work that follows any state change: syncs, produce responses, AlterPartition requests and responses to
+    /// delayed fetches.
     pub(super) fn after(&mut self, now: Now, out: &mut Out) {
         self.drive_coordinators(now, out);
         let Some(process) = &mut self.process else { return };
@@ -322,7 +326,7 @@ impl Broker {
 }
 
 impl Broker {
-    /// Opens and closes coordinators as newer metadata require.
+    /// Loads and unloads coordinators as new metadata requires.
     fn coordinate(&mut self, delta: &ImageDelta, terms: Terms, now: Now, out: &mut Out) {
         let Self { node, process: Some(process), .. } = self else { return };
         let Process { groups, transactions, outgoing, replicas, image, .. } = process;
@@ -339,9 +343,9 @@ impl Broker {
         }
     }
 
-    /// Handles the deadlines of coordinators and executes their outputs.
+    /// Handles the coordinators' deadlines and executes their outputs.
     fn drive_coordinators(&mut self, now: Now, out: &mut Out) {
-        // First, because it may send a request to the group coordinator.
+        // This runs first because it may send a request to the group coordinator.
         self.drive_shares(now, out);
         let Self { at, life, process: Some(process), .. } = self else { return };
         let (at, life) = (*at, *life);
@@ -365,7 +369,7 @@ impl Broker {
 
 impl Process {
     fn registration(&self, node: NodeId) -> Request {
-        let port = 9092 + u16::try_from(node.0).expect("a few");
+        let port = 9092 + u16::try_from(node.0).expect("node ids are small");
         let endpoint = Endpoint {
             name: "PLAINTEXT".to_owned(),
             host: "localhost".to_owned(),
@@ -422,7 +426,7 @@ impl Process {
                 UnrecoveredLog::open(Arc::clone(&storage), path.clone(), info)
                     .and_then(UnrecoveredLog::recover)
             };
-            // A power cut may leave holes before whole batches; an operator must then accept the damage.
+            // A power loss may leave holes before intact batches; an operator must then accept the corruption.
             start(false).or_else(|_| start(true)).expect("a log survives a crash").0
         } else {
             let parent = self.directory.path();
@@ -436,8 +440,8 @@ impl Process {
         Replica::new(log, replication, settings, checkpoint, now.mono)
     }
 
-    /// Sets aside the logs of partitions that were moved away while this broker was down. Otherwise its next clean stop
-    /// would declare them whole.
+    /// Marks as stray the logs of partitions that were reassigned away while this broker was down. Otherwise its next
+    /// clean shutdown would declare them intact.
     fn set_strays(&self, node: NodeId, image: &ClusterImage) {
         for found in self.directory.partitions().expect("the disk can be read") {
             let PartitionDirKind::Live(name) = &found.kind else { continue };
@@ -451,7 +455,7 @@ impl Process {
         }
     }
 
-    /// Deletes a replica, if there is one.
+    /// Deletes a replica; returns whether it existed.
     fn delete(&mut self, id: Partition, name: &TopicPartition) -> bool {
         let Some(replica) = self.replicas.remove(&id) else { return false };
         self.sources.values_mut().for_each(|source| source.core.leave(id));
@@ -467,12 +471,13 @@ impl Process {
         true
     }
 
-    /// Whether the controller may have given this broker's partitions to others.
+    /// Whether the broker's session may have expired, so that the controller may have elected other leaders for its
+    /// partitions.
     pub(super) fn is_out_of_touch(&self, now: MonoTime) -> bool {
         SESSION < now.since(self.heard)
     }
 
-    /// Deletes the files of deleted records, once the new log starts are durable.
+    /// Deletes expired segments, after checkpointing the new log start offsets.
     fn delete_expired(&mut self, now: WallTime) {
         let expired = self.replicas.iter_mut();
         let expired = expired.filter_map(|(id, replica)| Some((*id, replica.expire(now)?)));
@@ -482,11 +487,14 @@ impl Process {
         }
         self.write_log_starts();
         for (id, expiry) in expired {
-            self.replicas.get_mut(&id).expect("it is there").delete_expired(expiry);
+            self.replicas
+                .get_mut(&id)
+                .expect("the replica was listed above")
+                .delete_expired(expiry);
         }
     }
 
-    /// Writes recovery points, log starts and high watermarks.
+    /// Checkpoints the recovery points, log start offsets and high watermarks.
     pub(super) fn write_checkpoints(&self) {
         if self.image.end() == Offset::ZERO {
             // No logs are open yet, so the checkpoints on disk are newer.

@@ -1,5 +1,5 @@
-//! The clients of the cluster: one that creates the topics, producers, and consumers that read from any replica. With
-//! transactions there are copiers too, and consumers of what these have committed.
+//! The cluster's clients: an admin client, producers, and consumers that read from any replica. Runs with transactions
+//! also have copiers, and `read_committed` consumers of their output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::transactions::TRANSACTIONS;
 use super::{About, Ask, Message, Out, Step, Terms};
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// The topic with the data.
+/// The topic that producers write to.
 pub(crate) const DATA: &str = "data";
 /// The topic that copiers write to.
 pub(crate) const OUTPUT: &str = "output";
@@ -33,8 +33,8 @@ const PARTITIONS: i32 = 2;
 /// With share and streams groups, the data topic grows to this many partitions.
 const PARTITIONS_MAX: usize = 4;
 
-/// Clients by number: the first makes topics, then come producers, consumers, and a group's members;
-/// copiers, two for each input, and consumers of committed transactions.
+/// Clients are numbered in this order: the admin client, producers, consumers, group members, copiers (two per input),
+/// and `read_committed` consumers.
 const PRODUCERS: usize = 3;
 const CONSUMERS: usize = 2;
 const MEMBERS: usize = 3;
@@ -45,7 +45,7 @@ const FIRST_MEMBER: usize = 1 + PRODUCERS + CONSUMERS;
 const FIRST_COPIER: usize = FIRST_MEMBER + MEMBERS;
 const FIRST_STABLE: usize = FIRST_COPIER + COPIERS;
 
-/// Most bytes that a consumer reads at once.
+/// The maximum size of one consumer read, in bytes.
 const READ_BYTES: usize = 4_000;
 
 pub(crate) struct Clients {
@@ -54,17 +54,20 @@ pub(crate) struct Clients {
     positions: BTreeMap<(usize, Partition), Offset>,
     members: Vec<Member>,
     copiers: Vec<Copier>,
-    /// Whether the faults have stopped: copiers take no long pauses any more, and the data topic does not grow.
+    /// Whether the faults have stopped. From then on copiers take no long pauses, and the data topic gets no new
+    /// partitions.
     stays: bool,
 }
 
-/// Brokers, committed metadata, and the settings of the topics.
+/// The brokers, the committed metadata and the cluster settings.
 type Known<'a> = (&'a mut [Broker], &'a ClusterImage, Terms);
 
 impl Clients {
     pub(super) fn new(nodes: usize, terms: Terms) -> Self {
         let members = (0..MEMBERS).map(Member::new).collect();
-        let copier = |client| Copier::new(client, u32::try_from(client % 2).expect("a few"));
+        let copier = |client| {
+            Copier::new(client, u32::try_from(client % 2).expect("the input number is 0 or 1"))
+        };
         let copiers =
             if terms.transactions { (0..COPIERS).map(copier).collect() } else { Vec::new() };
         Self { nodes, positions: BTreeMap::new(), members, copiers, stays: false }
@@ -74,15 +77,15 @@ impl Clients {
         if self.copiers.is_empty() { FIRST_COPIER } else { FIRST_STABLE + STABLE_CONSUMERS }
     }
 
-    /// How far each input is copied.
+    /// The copy position of each input.
     pub(super) fn copied(&self) -> Vec<u64> {
         let inputs = self.copiers.len() / 2;
         let (some, others) = self.copiers.split_at(inputs);
         some.iter().zip(others).map(|(one, other)| one.copied.max(other.copied)).collect()
     }
 
-    /// Ends the long pauses of copiers. Two copiers that share a transactional id would otherwise find each other's old
-    /// transactions for longer than the calm phase lasts.
+    /// Stops the copiers' long pauses. Otherwise two copiers that share a transactional id could keep running into each
+    /// other's stale transactions for the whole recovery phase.
     pub(super) fn stay(&mut self) {
         self.stays = true;
     }
@@ -98,7 +101,7 @@ impl Clients {
         let pause = match client {
             0 => {
                 create_topics(truth, terms, out);
-                // After the faults, a deletion would hide a share-partition that is stuck.
+                // After the faults stop, a deletion would hide a stuck share-partition.
                 let deletes = terms.groups.is_none_or(|it| it.deletes_records && !self.stays);
                 if deletes && random.once_in(20) {
                     delete_records(brokers, random, now, out);
@@ -121,12 +124,12 @@ impl Clients {
             }
             FIRST_COPIER.. => {
                 self.copy(client, brokers, now.mono, random, out);
-                // At times longer than a transaction may take.
+                // Occasionally pause for longer than the transaction timeout.
                 if random.once_in(100) && !self.stays { 15_000 } else { 50 + random.below(900) }
             }
             FIRST_MEMBER.. => {
                 self.take_part(client, brokers, now, random, out);
-                // At times longer than a session.
+                // Occasionally pause for longer than the session timeout.
                 if random.once_in(100) { 20_000 } else { 300 + random.below(1_500) }
             }
             _ => {
@@ -137,7 +140,7 @@ impl Clients {
         out.step(Duration::from_millis(pause), Step::Client { client });
     }
 
-    /// Sends a batch to the leader that a random broker names.
+    /// Sends a batch to the partition leader, according to a random broker's metadata.
     fn produce(
         &self,
         client: usize,
@@ -157,14 +160,14 @@ impl Clients {
             let value = random.bits().to_be_bytes();
             batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(&value));
         }
-        let records = batch.build().expect("a small batch");
+        let records = batch.build().expect("the batch is small");
         let partition = Partition(topic.id, *index);
-        // One of them does not wait for followers.
+        // The last producer uses acks=1.
         let message = Message::Produce { partition, records, all: client != PRODUCERS };
         out.send(self.nodes + client, to, message);
     }
 
-    /// Sends the next request of a group's member to the coordinator that a random broker names.
+    /// Sends a group member's next request to the coordinator, according to a random broker's metadata.
     fn take_part(
         &mut self,
         client: usize,
@@ -185,7 +188,7 @@ impl Clients {
         }
     }
 
-    /// Sends the next requests of a copier, to the nodes that a random broker names.
+    /// Sends a copier's next requests, routed by a random broker's metadata.
     fn copy(
         &mut self,
         client: usize,
@@ -206,7 +209,7 @@ impl Clients {
         }
     }
 
-    /// Takes an answer to a member or a copier.
+    /// Passes a response to a group member or a copier.
     pub(super) fn answered(
         &mut self,
         to: usize,
@@ -226,7 +229,7 @@ impl Clients {
         }
     }
 
-    /// Reads on, from a random broker.
+    /// Reads the next batches from a random broker.
     fn consume(
         &mut self,
         client: usize,
@@ -255,7 +258,7 @@ impl Clients {
 }
 
 impl Clients {
-    /// Reads on in what was committed in transactions, from a random broker.
+    /// Reads the next batches from a random broker with `isolation.level=read_committed`.
     fn consume_stable(
         &mut self,
         client: usize,
@@ -283,7 +286,7 @@ impl Clients {
     }
 }
 
-/// Lets a leader delete committed records.
+/// Deletes committed records on the partitions that a random broker leads.
 fn delete_records(brokers: &mut [Broker], random: &mut Random, now: Now, out: &mut Out) {
     let at = random.index(brokers.len());
     let Some(process) = &mut brokers[at].process else { return };
@@ -300,7 +303,7 @@ fn delete_records(brokers: &mut [Broker], random: &mut Random, now: Now, out: &m
     brokers[at].after(now, out);
 }
 
-/// Gives a partition other replicas: a broker's copy is deleted, and may come back later.
+/// Reassigns a random partition. A removed replica is deleted, and a later reassignment may add it back.
 fn reassign(truth: &ClusterImage, terms: Terms, random: &mut Random, out: &mut Out) {
     let name = match terms.transactions {
         true => *random.choose(&[DATA, OUTPUT, OFFSETS, TRANSACTIONS]),
@@ -323,7 +326,7 @@ fn reassign(truth: &ClusterImage, terms: Terms, random: &mut Random, out: &mut O
 fn add_partition(truth: &ClusterImage, out: &mut Out) {
     let count = truth.topic(DATA).map(|topic| topic.partitions.len() + 1);
     let Some(count) = count.filter(|count| *count <= PARTITIONS_MAX) else { return };
-    let count = i32::try_from(count).expect("a few");
+    let count = i32::try_from(count).expect("the partition count is small");
     let topics = vec![MorePartitions { name: DATA.to_owned(), count, assignments: None }];
     let request = Request::CreatePartitions(CreatePartitions { topics, validate_only: false });
     out.ask(Ask { from: 0, life: 0, about: About::Nothing, request });
@@ -355,7 +358,7 @@ fn create_topics(truth: &ClusterImage, terms: Terms, out: &mut Out) {
 }
 
 impl Broker {
-    /// Takes a batch of a producer; if `all` replicas must have it, the producer is answered once it is committed.
+    /// Handles a produce request. With acks=all, the response is sent once the batch is committed.
     pub(super) fn produce(
         &mut self,
         partition: Partition,
@@ -365,7 +368,7 @@ impl Broker {
         out: &mut Out,
     ) {
         let Some(process) = &mut self.process else { return };
-        // A fenced broker does not answer; clients try again later.
+        // A fenced broker does not respond; its clients retry.
         if process.fenced {
             return;
         }

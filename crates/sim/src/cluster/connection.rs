@@ -1,7 +1,7 @@
-//! The connection of a share or streams group member to its coordinator, with one request in flight.
+//! The connection from a share or streams group member to its coordinator, with at most one request in flight.
 //!
-//! Requests and responses may be lost or late. As over TCP, a request is not handled twice, nor after a later one:
-//! heartbeats only carry what has changed, so the protocols rely on that.
+//! Requests and responses may be lost or delayed. As over TCP, a request is never handled twice or after a later one.
+//! The protocols rely on this, because heartbeats carry only the fields that have changed.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) struct CoordinatorConnection {
     /// The member's address on the network.
     address: usize,
     last_request: u64,
-    /// When the last request times out, while it has no response.
+    /// When the request in flight times out; `None` if there is none.
     deadline: Option<MonoTime>,
     delivered: bool,
 }
@@ -45,7 +45,7 @@ impl CoordinatorConnection {
         self.deadline = None;
     }
 
-    /// Sends a request to the coordinator that `image` names; returns the request's number.
+    /// Sends a request to the coordinator according to `image`; returns the request id.
     pub(super) fn send(
         &mut self,
         request: Request,
@@ -68,7 +68,7 @@ impl CoordinatorConnection {
         self.awaits(number) && !std::mem::replace(&mut self.delivered, true)
     }
 
-    /// Completes the request in flight; false if the response is a duplicate or too late.
+    /// Completes the request in flight; returns false if the response is a duplicate or arrives too late.
     pub(super) fn admit_response(&mut self, number: u64) -> bool {
         self.awaits(number) && self.deadline.take().is_some()
     }

@@ -1,5 +1,5 @@
-//! A coordinator on the broker that leads its partition: the real machine and its driver, with their records in that
-//! partition. There is one each for groups, transactions and share state.
+//! A coordinator on the broker that leads its partition: the real state machine and its driver, which store their
+//! records in that partition. There is one coordinator each for groups, transactions and share state.
 
 use std::collections::BTreeMap;
 
@@ -13,36 +13,37 @@ use super::replica::{NewBatch, Replica};
 use super::{Message, Out, Terms, place};
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// What the simulation adds to a machine.
+/// The simulation's hooks for a coordinator state machine.
 pub(super) trait Kind: Machine<Request: Clone> {
-    /// The topic of its records, with one partition.
+    /// The single-partition topic that stores its records.
     const TOPIC: &'static str;
 
-    /// Creates a machine that is not loaded yet.
+    /// Creates a state machine that is not loaded yet.
     fn create(terms: Terms) -> Self;
 
-    /// Turns an answer into the message for the client, and into events for the invariants.
+    /// Converts a response into a message for the client and events for the invariants.
     fn answer(caller: &Caller<Self>, response: Self::Response) -> (Message, Vec<BrokerEvent>);
 
-    /// Adds the events and the broker's own work that follow from a response, given the broker's index and the time.
+    /// Emits the events and broker work that a response triggers. The tuple holds the broker's index and the current
+    /// time.
     fn observe_response(_: &Caller<Self>, _: &Self::Response, _: (usize, MonoTime), _: &mut Out) {}
 
-    /// The event that an appended record stands for, if any.
+    /// The event for an appended record, if any.
     fn observe_record(_: &Record) -> Option<Event> {
         None
     }
 }
 
-/// A request that waits for its answer.
+/// A request that waits for its response.
 pub(super) struct Caller<M: Machine> {
     pub(super) from: usize,
     pub(super) number: u64,
     pub(super) request: M::Request,
-    /// Epoch in which the coordinator leads.
+    /// The coordinator's leader epoch.
     pub(super) epoch: LeaderEpoch,
 }
 
-/// The coordinator of everything in one partition.
+/// The coordinator for one partition of a coordinator topic.
 pub(super) struct Coordinator<M: Kind> {
     pub(super) driver: Driver<M, Caller<M>>,
     pub(super) partition: Partition,
@@ -58,14 +59,14 @@ impl<M: Kind> Coordinator<M> {
         while next < end {
             let bytes =
                 replica.log_mut().read_bytes(next, 1 << 20, end).expect("the disk can be read");
-            next = replay(&mut machine, next, bytes).expect("the log holds whole batches");
+            next = replay(&mut machine, next, bytes).expect("the log holds valid batches");
         }
         let mut driver = Driver::new(M::create(terms), epoch);
         driver.replayed(machine, end);
         Self { driver, partition, admission: Admission::default(), armed: None }
     }
 
-    /// Opens or closes the coordinator as newer metadata require; true if the one in `slot` was replaced or removed.
+    /// Loads or unloads the coordinator as new metadata requires; returns true if `slot` was replaced or cleared.
     pub(super) fn follow(
         slot: &mut Option<Self>,
         (node, terms): (NodeId, Terms),
@@ -99,7 +100,7 @@ impl<M: Kind> Coordinator<M> {
         self.ask_admitted(from, number, request, Admission::default(), now);
     }
 
-    /// As [`Self::ask`], for a request that may begin a transaction.
+    /// Like [`Self::ask`], for a request that may begin a transaction.
     pub(super) fn ask_admitted(
         &mut self,
         from: usize,
@@ -114,8 +115,8 @@ impl<M: Kind> Coordinator<M> {
         self.driver.handle(now, request, caller);
     }
 
-    /// Handles the machine's deadline and executes its outputs; returns its effects, and the next deadline if that is
-    /// new.
+    /// Handles the state machine's deadline and executes its outputs. Returns its effects, and its next deadline if
+    /// that has changed.
     pub(super) fn drive(
         &mut self,
         at: usize,
@@ -164,7 +165,7 @@ impl Log for ReplicaLog<'_> {
         records: &[Record],
     ) -> Result<Offset, AppendFailure> {
         let bytes = writer.batch(records, Compression::None, now.wall.timestamp());
-        let bytes = bytes.expect("small records");
+        let bytes = bytes.expect("the records fit in a batch");
         let origin = match writer {
             Writer::Marker(end) => AppendOrigin::Marker { bumps_epochs: end.bumps_epochs },
             Writer::Coordinator | Writer::Transaction(_) => AppendOrigin::Coordinator,

@@ -1,8 +1,8 @@
-//! A client that copies: each number of an endless input goes once into every partition of a topic.
+//! A transactional client that copies each number of an endless input exactly once into every partition of a topic.
 //!
-//! The numbers and the position that follows them are written in one transaction (KIP-98, KIP-890). Two clients have
-//! the same transactional id and do not know of each other, and at times one of them pauses for longer than its
-//! transaction may take.
+//! The numbers and the next input position are written in one transaction (KIP-98, KIP-890). Two copiers share each
+//! transactional id without knowing of each other, and occasionally one of them pauses for longer than the transaction
+//! timeout.
 
 use std::collections::BTreeMap;
 
@@ -28,29 +28,29 @@ use super::groups::{OFFSETS, leader_of};
 use super::transactions::{TIMEOUT_MS, TRANSACTIONS};
 use crate::event::{Copied, Partition};
 
-/// A request that is not answered within this time is sent again on a new connection.
+/// A request that gets no response within this time is retried on a new connection.
 const PATIENCE_MS: u128 = 2_000;
-/// Most numbers in one transaction, because as many batches may be in flight.
+/// The maximum count of numbers per transaction, which equals the limit on batches in flight.
 const MOST: u64 = 5;
-/// The input positions are stored under partition numbers from this one on, which do not exist.
+/// Input positions are committed as offsets of nonexistent partitions, starting at this index.
 const FIRST_INPUT: u32 = 100;
 
 /// The stage of a copier.
 #[derive(Debug)]
 enum Stage {
-    /// It initializes its transactional id, which fences the other copier.
+    /// Initializing the transactional id, which fences the other copier.
     Begins,
-    /// It asks how far the copy is.
+    /// Fetching the committed input position.
     Looks,
-    /// It writes numbers, one batch for each number and partition; `None` is a batch that is committed.
+    /// Producing one batch per number and partition; `None` marks an acknowledged batch.
     Writes { next: u64, batches: Vec<Option<(Partition, Sequence, Bytes)>> },
-    /// It stores its position.
+    /// Committing the input position within the transaction.
     Notes { next: u64 },
-    /// It commits or aborts.
+    /// Committing or aborting the transaction.
     Ends { outcome: Outcome, next: u64 },
 }
 
-/// A client.
+/// A transactional copy client.
 #[derive(Debug)]
 pub(crate) struct Copier {
     client: usize,
@@ -58,28 +58,28 @@ pub(crate) struct Copier {
     id: TransactionalId,
     producer: Option<Credentials>,
     stage: Stage,
-    /// The newest request for each part of a stage, and when it was sent.
+    /// The id and send time of the latest request for each part of the current stage.
     asked: BTreeMap<usize, (u64, MonoTime)>,
     requests: u64,
     attempts: u64,
     rests_until: MonoTime,
-    /// How far the copy is, as far as it knows.
+    /// The highest input position that this copier knows to be committed.
     pub(super) copied: u64,
 }
 
-/// An answer to a copier.
+/// A response to a copier.
 pub(super) enum Answer {
     Coordinator(Response),
     Group(GroupResponse),
     Leader(Result<(), ErrorCode>),
 }
 
-/// The next step after an answer.
+/// The stage transition that a response causes.
 enum Then {
     Goes(Stage),
-    /// The stage goes on.
+    /// Stay in the current stage.
     Again,
-    /// Another process has the transactional id, or the transaction is gone.
+    /// Another process has taken over the transactional id, or the transaction no longer exists.
     StartsOver,
 }
 
@@ -99,7 +99,7 @@ impl Copier {
         }
     }
 
-    /// The number of the current transaction, if it is about to be committed.
+    /// The id of the current transaction, if it is about to be committed.
     pub(super) fn commits(&self) -> Option<u64> {
         let commits = matches!(self.stage, Stage::Ends { outcome: Outcome::Commit, .. });
         commits.then(|| self.attempt())
@@ -109,7 +109,7 @@ impl Copier {
         (self.client as u64) << 32 | self.attempts
     }
 
-    /// The requests that are due now, for the nodes that `image` names.
+    /// Returns the requests that are due now, each with its destination according to `image`.
     pub(super) fn next(
         &mut self,
         from: usize,
@@ -157,7 +157,7 @@ impl Copier {
         sends
     }
 
-    /// Makes one batch for each number and partition.
+    /// Builds one batch per number and partition.
     fn batches(
         &self,
         attempt: u64,
@@ -173,7 +173,7 @@ impl Copier {
                 let batch = BatchBuilder::new(Compression::None);
                 let mut batch = batch.producer(producer.0, producer.1, sequence).transactional();
                 batch.push_pair(Timestamp(0), None, Some(&copy.to_bytes()));
-                let records = batch.build().expect("a small batch");
+                let records = batch.build().expect("the batch is small");
                 batches.push(Some((Partition(topic.id, *partition), sequence, records)));
             }
         }
@@ -238,7 +238,7 @@ impl Copier {
             member: None,
             member_epoch: None,
             topics: Some(vec![topic]),
-            // The answer waits for offsets that are still in a transaction (KIP-447).
+            // Do not read offsets that are pending in an open transaction (KIP-447).
             require_stable: true,
         })
     }
@@ -268,7 +268,7 @@ impl Copier {
         }
     }
 
-    /// Takes an answer; ignores it if the request was given up.
+    /// Handles a response; ignores it if the request has been superseded.
     pub(super) fn answered(
         &mut self,
         number: u64,

@@ -1,5 +1,5 @@
-//! The follower's side of a broker: one fetch at a time from each leader, and the next one only when the fetched
-//! records are as durable as configured.
+//! The follower side of a broker: one fetch in flight per leader. The next fetch is sent only when the fetched records
+//! are as durable as configured.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::replica::{Cut, FetchAnswer, Taken};
 use super::{Message, Out, Step};
 use crate::event::Partition;
 
-/// A fetch that is not answered within this time counts as lost.
+/// A fetch that gets no response within this time is considered lost.
 const FETCH_PATIENCE: Duration = Duration::from_millis(4_000);
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// A leader that is followed.
+/// The fetch state for one leader.
 #[derive(Default)]
 pub(crate) struct Source {
     pub(super) core: Fetcher<Partition>,
@@ -29,7 +29,7 @@ pub(crate) struct Source {
 }
 
 impl Process {
-    /// Fetches a partition from `leader`, or stops fetching it without one; returns the leader to fetch from.
+    /// Starts fetching a partition from `leader`, or stops fetching it if there is none; returns `leader`.
     pub(super) fn follow(&mut self, id: Partition, leader: Option<NodeId>) -> Option<NodeId> {
         for (node, source) in &mut self.sources {
             if Some(*node) != leader {
@@ -39,8 +39,8 @@ impl Process {
         let source = self.sources.entry(leader?).or_default();
         source.core.follow(id);
         if let Some(replica) = self.replicas.get(&id) {
-            // Records from an earlier leader, or from before a crash, may not be durable yet. The first fetch offset
-            // promises that they are.
+            // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
+            // offset implies that they are.
             source.syncing.insert((id, replica.log().end_offset()));
         }
         leader
@@ -48,14 +48,14 @@ impl Process {
 }
 
 impl Broker {
-    /// Sends the next fetch to a leader, unless one is under way.
+    /// Sends the next fetch to a leader, unless one is in flight.
     pub(super) fn fetch(&mut self, leader: NodeId, now: Now, out: &mut Out) {
         let (at, life) = (self.at, self.life);
         let Some(process) = &mut self.process else { return };
         let Process { sources, replicas, epoch, .. } = process;
         let Some(source) = sources.get_mut(&leader) else { return };
         let durable = |(id, end): &(Partition, Offset)| {
-            // A log that was truncated or deleted has nothing more to wait for.
+            // There is nothing to wait for if the log was truncated or deleted.
             replicas.get(id).is_none_or(|replica| {
                 *end <= replica.durable_to() || replica.log().end_offset() < *end
             })
@@ -82,7 +82,7 @@ impl Broker {
         out.step(FETCH_PATIENCE, Step::FetchLate { at, life, leader, exchange });
     }
 
-    /// Handles a fetch that was not answered in time: the connection starts over.
+    /// Handles a fetch timeout by resetting the connection and fetching again.
     pub(super) fn fetch_late(&mut self, leader: NodeId, exchange: u64, now: Now, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         let Some(source) = process.sources.get_mut(&leader) else { return };
@@ -93,7 +93,7 @@ impl Broker {
         }
     }
 
-    /// Takes a leader's answer.
+    /// Handles a leader's fetch response.
     pub(super) fn take(
         &mut self,
         leader: NodeId,
@@ -131,12 +131,12 @@ impl Broker {
             }
         }
         if !cuts.is_empty() {
-            // After a power cut no recovery point may lie beyond the end of its log.
+            // After a power loss, no recovery point may be beyond its log end offset.
             process.write_recovery_points();
         }
         let Process { sources, replicas, .. } = process;
         for (id, sent, cut, answer) in cuts {
-            let replica = replicas.get_mut(&id).expect("it was there");
+            let replica = replicas.get_mut(&id).expect("the replica was found above");
             replica.cut(&sent, cut, now.wall);
             let again = Position { offset: replica.log().end_offset(), ..sent };
             let taken = answer.map(|answer| replica.take(&again, answer, now.wall));
@@ -148,7 +148,7 @@ impl Broker {
         self.fetch(leader, now, out);
     }
 
-    /// A replica's log is synced.
+    /// Completes the sync of a replica's log and resumes fetching.
     pub(super) fn synced(&mut self, id: Partition, now: Now, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         let Some(replica) = process.replicas.get_mut(&id) else { return };

@@ -1,4 +1,4 @@
-//! The clients of share groups and of the streams group, and what they must have achieved at the end of a run.
+//! The clients of the share groups and the streams group, and the check that they have caught up at the end of a run.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ const STREAM_THREADS: [usize; 5] = [0, 1, 1, 2, 2];
 /// How long the groups have to catch up after the cluster has recovered.
 const CATCH_UP_MS: u64 = 30_000;
 
-/// What a client uses during one step.
+/// The context that a client uses during one step.
 pub(super) struct ClientContext<'a> {
     pub(super) now: MonoTime,
     /// The metadata of a random broker, which may be stale.
@@ -43,7 +43,7 @@ pub(super) struct ClientContext<'a> {
 }
 
 impl ClientContext<'_> {
-    /// True with this probability, until the faults stop.
+    /// Returns true with probability `1 / one_in` until the faults stop, and false afterwards.
     pub(super) fn fault_once_in(&mut self, one_in: u64) -> bool {
         self.has_faults && self.random.once_in(one_in)
     }
@@ -101,7 +101,7 @@ impl GroupClients {
         out.step(Duration::from_millis(pause_ms), Step::GroupClient { address });
     }
 
-    /// Whether a request that reaches a group coordinator is handled. Those of other clients always are.
+    /// Whether the group coordinator should handle an arriving request. Always true for clients outside this module.
     pub(super) fn admit_request(&mut self, address: usize, number: u64) -> bool {
         address < FIRST_ADDRESS || self.connection(address).admit_request(number)
     }
@@ -172,7 +172,8 @@ impl World {
         }
     }
 
-    /// Lets share and streams groups catch up in the recovered cluster, and has the invariants check that they did.
+    /// Gives the share and streams groups time to catch up in the recovered cluster, then has the invariants check that
+    /// they did.
     pub(crate) fn check_groups_catch_up(&mut self, until: Option<u64>) -> Result<(), Violation> {
         let cluster = self.cluster.as_ref().filter(|cluster| cluster.terms.groups.is_some());
         let Some(targets) = cluster.map(Cluster::data_high_watermarks) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The configuration of share groups and streams groups in a run, drawn from its seed.
+//! The configuration of share groups and streams groups in a run, derived from its seed.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The group coordinator in the simulation: its settings, its answers, and its view of the topics.
+//! The group coordinator in the simulation: its settings, its responses, and its view of topic metadata.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::coordinator::{Caller, Kind};
 use super::{Message, Out, Terms, share, streams};
 use crate::event::{BrokerEvent, Event};
 
-/// The topic of the coordinator's records, with one partition.
+/// The single-partition topic that stores the coordinator's records.
 pub(crate) const OFFSETS: &str = "__consumer_offsets";
 
 impl Kind for GroupShard {
@@ -76,7 +76,7 @@ impl Broker {
     ) {
         let Some(process) = self.process.as_mut().filter(|process| !process.fenced) else { return };
         if process.is_out_of_touch(now.mono) && matches!(request, Request::OffsetFetch(_)) {
-            // A real broker answers that it is not the coordinator, and the client looks for another one.
+            // A real broker responds with NOT_COORDINATOR, and the client rediscovers the coordinator.
             return;
         }
         let Some(groups) = &mut process.groups else { return };
@@ -85,7 +85,7 @@ impl Broker {
     }
 }
 
-/// What a member may rely on after this answer.
+/// The offset commit and offset fetch events that a response guarantees to the member.
 fn promised(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent> {
     let (client, leader_epoch) = (caller.from, caller.epoch.0);
     let mut broker_events = Vec::new();
@@ -125,7 +125,7 @@ fn promised(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent
     broker_events
 }
 
-/// The topics of an image.
+/// The group coordinator's view of the topics in a metadata image.
 #[derive(Debug)]
 pub(super) struct ImageTopics(pub(super) ClusterImage);
 
@@ -153,7 +153,7 @@ impl Topics for ImageTopics {
     }
 }
 
-/// The leader of the only partition of a coordinator's topic, according to an image.
+/// The leader of a single-partition topic, according to `image`.
 pub(super) fn leader_of(image: &ClusterImage, topic: &str) -> Option<NodeId> {
     image.topic(topic)?.partitions.values().next()?.leader
 }

@@ -1,4 +1,4 @@
-//! The leader's side of a broker: fetches of followers, and requests to the controller for changes of the ISR.
+//! The leader side of a broker: serves follower fetches and sends AlterPartition requests to the controller.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::event::Partition;
 /// How long a fetch may wait for records.
 const FETCH_WAIT: Duration = Duration::from_millis(2_000);
 
-/// A follower's fetch.
+/// A follower's fetch request.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchRequest {
     pub(crate) from: usize,
@@ -27,12 +27,12 @@ pub(crate) struct FetchRequest {
     pub(crate) asked: Vec<(Partition, Position)>,
 }
 
-/// A fetch that found nothing new, and waits.
+/// A fetch that waits for new records.
 #[derive(Clone, Debug)]
 pub(crate) struct Parked(FetchRequest);
 
 impl Broker {
-    /// Takes a follower's fetch; answers it now, or once there is something new.
+    /// Handles a follower's fetch: responds now if there is new data, and delays the response otherwise.
     pub(super) fn fetched(&mut self, request: FetchRequest, now: Now, out: &mut Out) {
         let (answers, news) = self.serve(&request, true, now);
         let Some(process) = &mut self.process else { return };
@@ -47,7 +47,7 @@ impl Broker {
         self.after(now, out);
     }
 
-    /// Answers a fetch that has waited long enough.
+    /// Responds to a delayed fetch whose wait time has expired.
     pub(super) fn unpark(&mut self, from: usize, exchange: u64, now: Now, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         let is_it = |parked: &Parked| parked.0.from == from && parked.0.exchange == exchange;
@@ -57,7 +57,7 @@ impl Broker {
         self.answer(&request, answers, out);
     }
 
-    /// Answers the waiting fetches for which there are new records.
+    /// Responds to the delayed fetches that have new data.
     pub(super) fn answer_parked(&mut self, now: Now, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         for Parked(request) in std::mem::take(&mut process.parked) {
@@ -76,7 +76,7 @@ impl Broker {
         out.send(self.at, from, message);
     }
 
-    /// Reads what a follower asks for; also returns whether there is anything new for it.
+    /// Reads the partitions of a follower's fetch; also returns whether the response has records or an error.
     fn serve(&mut self, request: &FetchRequest, first: bool, now: Now) -> (Answers, bool) {
         let Some(process) = &mut self.process else { return (Vec::new(), false) };
         let known = process.image.broker(request.node);
@@ -112,7 +112,7 @@ impl Broker {
         (answers, news)
     }
 
-    /// Asks the controller for the wanted changes of the ISR, one at a time.
+    /// Sends the next pending ISR change to the controller, unless one is in flight.
     pub(super) fn ask_for_isr(&mut self, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         let (None, Some(epoch)) = (process.asking, process.epoch) else { return };
@@ -147,7 +147,7 @@ impl Broker {
         }
     }
 
-    /// Takes the controller's answer to a change of the ISR; without an answer it is asked again.
+    /// Handles an AlterPartition response, or its timeout if there is none. The request is retried after a timeout.
     pub(super) fn isr_answered(
         &mut self,
         number: u64,

@@ -1,6 +1,5 @@
-//! A member of a consumer group (KIP-848): it keeps its session, continues assigned partitions from the committed
-//! offsets of the group, and commits its own progress. At times it pauses for longer than its session lasts, and does
-//! not notice.
+//! A consumer group member (KIP-848). It sends heartbeats, resumes its assigned partitions from the group's committed
+//! offsets, and commits its progress. Occasionally it pauses for longer than its session timeout without noticing.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +14,18 @@ use ottla_types::{Generation, MonoTime, PartitionIndex, TopicId};
 use super::clients::DATA;
 
 const GROUP: &str = "group";
-/// A request that is not answered within this time is given up, and the next one is sent on a new connection.
+/// A request that gets no response within this time is abandoned, and the next one is sent on a new connection.
 pub(super) const PATIENCE_MS: u64 = 3_000;
 
-/// A member.
+/// A consumer group member.
 #[derive(Debug)]
 pub(crate) struct Member {
     id: MemberId,
     epoch: Option<Epoch>,
-    /// Its partitions, and the next offset of each; unknown until the group's offset was fetched.
+    /// The assigned partitions, each with its position; `None` until the committed offset has been fetched.
     owned: BTreeMap<PartitionIndex, Option<u64>>,
     topic: TopicId,
-    /// The request that waits for an answer, and when it was sent.
+    /// The id and send time of the request in flight.
     asked: Option<(u64, MonoTime)>,
     requests: u64,
     turn: u64,
@@ -45,7 +44,7 @@ impl Member {
         }
     }
 
-    /// The next request, unless it waits for an answer.
+    /// Returns the next request, unless one is in flight.
     pub(super) fn next(&mut self, now: MonoTime, random: &mut Random) -> Option<(u64, Request)> {
         if self.asked.is_some_and(|(_, since)| now.since(since).as_millis() < PATIENCE_MS.into()) {
             return None;
@@ -129,7 +128,7 @@ impl Member {
         }))
     }
 
-    /// Takes the answer to the request that it waits for.
+    /// Handles the response to the request in flight.
     pub(super) fn answered(&mut self, number: u64, response: Response) {
         if self.asked.is_none_or(|(asked, _)| asked != number) {
             return;

@@ -32,7 +32,7 @@ pub(crate) enum Message {
         records: Bytes,
         all: bool,
     },
-    /// A request of a group's member; dropped if it arrives after the member has given up its connection.
+    /// A group member's request; dropped if it arrives after the member has timed out and closed its connection.
     Group {
         client: usize,
         number: u64,
@@ -53,16 +53,16 @@ pub(crate) enum Message {
         number: u64,
         response: Box<ottla_txn::Response>,
     },
-    /// A write in a transaction, for the leader of a partition.
+    /// A transactional write, sent to the partition leader.
     Write(Box<Write>),
-    /// The end of a transaction in one partition, from the coordinator that leads in this epoch.
+    /// A transaction marker for one partition, from the coordinator with this leader epoch.
     Mark {
         from: usize,
         number: u64,
         marker: Box<ottla_txn::Markers>,
         epoch: LeaderEpoch,
     },
-    /// Whether a write or a marker is committed.
+    /// The result of a write or marker: committed, or an error code.
     Written {
         number: u64,
         result: Result<(), ErrorCode>,
@@ -83,7 +83,7 @@ pub(crate) struct Ask {
 /// The purpose of a request to the controller.
 #[derive(Clone, Debug)]
 pub(crate) enum About {
-    /// A registration or heartbeat, and when it was sent.
+    /// A registration or heartbeat, with its send time.
     Lifecycle(MonoTime),
     Isr {
         number: u64,
@@ -91,6 +91,6 @@ pub(crate) enum About {
         wanted: IsrRequest,
     },
     ProducerId,
-    /// The answer is ignored.
+    /// The response is ignored.
     Nothing,
 }

@@ -1,5 +1,5 @@
-//! One replica of a partition on a simulated disk: the broker's own [`ottla_replica::Replica`], whose changes become
-//! events for the invariants. In place of the broker's waiting requests it has a list of producers.
+//! A partition replica on a simulated disk. It wraps the real [`ottla_replica::Replica`] and turns its changes into
+//! events for the invariants. A list of waiting producers replaces the broker's delayed requests.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use ottla_types::{ErrorCode, MonoTime, NodeId, Offset, WallTime};
 
 use crate::event::{BatchId, BrokerEvent};
 
-/// Most bytes of one fetch: few, so that followers lag.
+/// The maximum size of one fetch; small, so that followers lag.
 const FETCH_BYTES: usize = 2_000;
 
-/// What a leader answers for one partition of a follower's fetch.
+/// A leader's response for one partition of a follower's fetch.
 #[derive(Clone, Debug)]
 pub(crate) enum FetchAnswer {
     Records { high_watermark: Offset, log_start: Offset, records: Bytes },
@@ -28,32 +28,32 @@ pub(crate) enum FetchAnswer {
     Refused,
 }
 
-/// What a follower did with an answer.
+/// The outcome of applying a fetch response on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taken {
     Nothing,
     Grown,
     Moved,
     Failed,
-    /// The log must be cut first.
+    /// The log must be truncated first.
     Cut(Cut),
-    /// The log must restart at this offset before it can take the answer.
+    /// The log must be truncated fully and restarted at this offset before the response can be applied.
     Begins(Offset),
 }
 
-/// How a follower's log is cut.
+/// How to truncate a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
     To(Offset),
     StartOver(Offset),
 }
 
-/// A producer that waits for its records to be committed.
+/// A produce request that waits for its records to be committed.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
     pub(crate) end: Offset,
     pub(crate) batch: BatchId,
-    /// Who gets the answer, and the number of the request.
+    /// The address that receives the response, and the request id.
     pub(crate) reply: Option<(usize, u64)>,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct NewBatch {
 
 type Core = ottla_replica::Replica<SimStorage>;
 
-/// The replica. What only reads it goes to the shared code directly.
+/// A simulated replica. Read-only access goes to the real replica through `Deref`.
 pub(crate) struct Replica {
     core: Core,
-    /// A sync that is under way.
+    /// The sync in progress.
     pub(crate) sync: Option<FlushJob<SimStorage>>,
     pub(crate) waiting: Vec<Waiting>,
-    /// What has happened since the events were last collected.
+    /// The events since they were last collected.
     pub(crate) broker_events: Vec<BrokerEvent>,
 }
 
@@ -108,7 +108,7 @@ impl Replica {
         replica
     }
 
-    /// Gives the log back, to delete it.
+    /// Returns the log, so that it can be deleted.
     pub(crate) fn into_log(self) -> PartitionLog<SimStorage> {
         self.core.into_log()
     }
@@ -119,7 +119,7 @@ impl Replica {
         }
     }
 
-    /// Turns changes into events; true if the controller must be asked for another ISR.
+    /// Records changes as events; returns true if an ISR change must be requested.
     fn note(&mut self, changes: &Changes) -> bool {
         if let Some(to) = changes.committed {
             let leads = self.core.leader().map(|leader| leader.epoch().0);
@@ -132,7 +132,7 @@ impl Replica {
         changes.isr_wanted
     }
 
-    /// Identities of the batches between two offsets, read from the log.
+    /// Reads the ids of the batches between two offsets from the log.
     fn batches(&mut self, from: Offset, to: Offset) -> Vec<BatchId> {
         let mut found = Vec::new();
         let mut next = from;
@@ -145,19 +145,19 @@ impl Replica {
         found
     }
 
-    /// Follows newer metadata; true if the controller must be asked for another ISR.
+    /// Applies new metadata; returns true if an ISR change must be requested.
     pub(crate) fn follow_metadata(&mut self, new: &Replication, now: MonoTime) -> bool {
         let (turn, changes) = self.core.follow(new, now);
         match turn {
             Turn::LeadsOn => {}
             Turn::Leads => self.note_role(),
-            // A real broker answers them that it does not lead any more.
+            // A real broker responds to them with NOT_LEADER_OR_FOLLOWER.
             Turn::Follows { .. } => self.waiting.clear(),
         }
         self.note(&changes)
     }
 
-    /// Appends a batch; returns its identity in the log, or that of the first one if it is a repetition.
+    /// Appends a batch and returns its id in the log. For a duplicate, returns the id of the original batch.
     pub(crate) fn append(
         &mut self,
         batch: NewBatch,
@@ -169,12 +169,15 @@ impl Replica {
             self.core.check_min_isr().map_err(|_| ErrorCode::NotEnoughReplicas)?;
         }
         let config = Arc::clone(self.log().config());
-        let prepared = config.prepare(records, origin, now).expect("a good batch");
+        let prepared = config.prepare(records, origin, now).expect("the batch is valid");
         let appended = self.core.append(&[prepared.admitted(admission)], now);
         let (mut results, changes) = appended.ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let info = results.pop().expect("one result").map_err(|error| refusal(&error))?;
+        let info = results
+            .pop()
+            .expect("there is one result per batch")
+            .map_err(|error| refusal(&error))?;
         let appended = self.batches(info.base_offset, info.last_offset.next());
-        let batch = *appended.last().expect("one was appended");
+        let batch = *appended.last().expect("the appended batch is in the log");
         if changes.grown {
             self.broker_events.push(BrokerEvent::Appended(appended));
         }
@@ -182,7 +185,7 @@ impl Replica {
         Ok(batch)
     }
 
-    /// Removes and returns the producers whose records are committed.
+    /// Removes and returns the produce requests whose records are committed.
     pub(crate) fn answered(&mut self) -> Vec<Waiting> {
         let committed = self.high_watermark();
         let covered = |waiting: &Waiting| waiting.end <= committed;
@@ -191,8 +194,8 @@ impl Replica {
         done
     }
 
-    /// Answers a follower's fetch. `says` is what the fetch says of the follower, or `None` if the same request is
-    /// served again. True if the controller must be asked for another ISR.
+    /// Serves a follower's fetch. `follower_state` is the state that the fetch reports, or `None` if a delayed fetch is
+    /// served again. Also returns true if an ISR change must be requested.
     pub(crate) fn serve(
         &mut self,
         at: &Position,
@@ -224,7 +227,7 @@ impl Replica {
         (FetchAnswer::Records { high_watermark, log_start: start, records }, asks)
     }
 
-    /// Takes a leader's answer.
+    /// Applies a leader's fetch response.
     pub(crate) fn take(&mut self, sent: &Position, answer: FetchAnswer, now: WallTime) -> Taken {
         match answer {
             FetchAnswer::Records { high_watermark, log_start, records } => {
@@ -247,7 +250,7 @@ impl Replica {
         match self.core.append_from_leader(sent, fetched, now) {
             Ok(changes) => {
                 if changes.grown {
-                    // The leader may have deleted a part of the first batch.
+                    // The leader may have deleted part of the first batch.
                     let from = before.max(self.log().log_start_offset());
                     let appended = self.batches(from, self.log().end_offset());
                     self.broker_events.push(BrokerEvent::Appended(appended));
@@ -273,13 +276,13 @@ impl Replica {
         }
     }
 
-    /// Finds files that only hold deleted records.
+    /// Finds the segments that contain only deleted records.
     pub(crate) fn expire(&mut self, now: WallTime) -> Option<Expiry> {
         let committed = self.high_watermark();
         self.log_mut().expire(now, committed).expect("the simulated disk does not fail")
     }
 
-    /// Removes such files.
+    /// Deletes the expired segments.
     pub(crate) fn delete_expired(&mut self, expiry: Expiry) {
         let expired = self.log_mut().delete_expired(expiry);
         if let Some(files) = expired.expect("the simulated disk does not fail") {
@@ -287,7 +290,7 @@ impl Replica {
         }
     }
 
-    /// Cuts the log of a follower.
+    /// Truncates a follower's log.
     pub(crate) fn cut(&mut self, sent: &Position, cut: Cut, now: WallTime) {
         let cut = match cut {
             Cut::To(to) => self.core.truncate(sent, to, now),
@@ -302,7 +305,7 @@ impl Replica {
         }
     }
 
-    /// Completes the sync that is under way.
+    /// Completes the sync in progress.
     pub(crate) fn synced(&mut self) {
         let Some(job) = self.sync.take() else { return };
         let outcome = job.run();
@@ -312,47 +315,47 @@ impl Replica {
         self.note(&changes);
     }
 
-    /// Syncs and closes the log before a clean stop.
+    /// Syncs and closes the log for a clean shutdown.
     pub(crate) fn close(&mut self) {
-        // First completes the sync that is under way, as the broker's flusher does: closing the log does not write what
-        // a flush job has taken over.
+        // First complete the sync in progress, as the broker's flusher does: closing the log does not write data that a
+        // flush job has already taken over.
         self.synced();
         let changes = self.core.close().expect("the simulated disk does not fail");
         self.note(&changes);
     }
 
-    /// Checks for followers that lag; true if the controller must be asked for a smaller ISR.
+    /// Checks for lagging followers; returns true if an ISR shrink must be requested.
     pub(crate) fn check_followers(&mut self, now: MonoTime) -> bool {
         let changes = self.core.check_followers(now);
         self.note(&changes)
     }
 
-    /// A broker was fenced or is gone.
+    /// Handles a broker that was fenced or removed.
     pub(crate) fn broker_left(&mut self, node: NodeId) {
         let changes = self.core.broker_left(node);
         self.note(&changes);
     }
 
-    /// Takes over what the controller answered; true if it must be asked again.
+    /// Applies the controller's AlterPartition response; returns true if another request is needed.
     pub(crate) fn isr_answered(&mut self, request: &IsrRequest, answer: IsrAnswer) -> bool {
         let changes = self.core.isr_answered(request, answer);
         self.note(&changes)
     }
 }
 
-/// The error code for a producer or a coordinator.
+/// The error code to return to a producer or coordinator.
 fn refusal(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         AppendError::NoTransaction(_) => ErrorCode::InvalidTxnState,
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-        error => panic!("the log takes good batches: {error}"),
+        error => panic!("unexpected error when appending a valid batch: {error}"),
     }
 }
 
-/// Identities of the batches in these bytes.
+/// The ids of the batches in `records`.
 pub(super) fn identities(records: &Bytes) -> Vec<BatchId> {
-    let whole = |batch: Result<Batch, _>| batch.expect("the log holds whole batches");
+    let whole = |batch: Result<Batch, _>| batch.expect("the log holds valid batches");
     Batches::new(records.clone()).map(|batch| BatchId::of(whole(batch).bytes())).collect()
 }

@@ -1,7 +1,7 @@
 //! Share groups (KIP-932) on a broker: its share coordinator, its share-partition leaders and its share sessions.
 //!
-//! The state machines are the real ones of crate `share`. The code around them follows `ottla_coordinators::share` and
-//! the ShareFetch handler, with messages and deadlines in place of tasks. Fetches do not wait for records.
+//! The state machines are the real ones from crate `share`. The code around them mirrors `ottla_coordinators::share`
+//! and the ShareFetch handler, with messages and deadlines instead of tasks. Fetches do not wait for records.
 
 mod consumer;
 mod coordinator;
@@ -50,7 +50,7 @@ pub(crate) enum ShareMessage {
     DeadLetters { from: usize, number: u64, partition: Partition, records: Bytes },
 }
 
-/// The response to a ShareFetch, with the number of its request.
+/// The response to a ShareFetch, with its request id.
 pub(super) type ShareFetchResponse = (u64, FetchResponse);
 
 /// The share group state of a running broker.
@@ -65,7 +65,7 @@ pub(super) struct ShareBroker {
     armed: Option<MonoTime>,
 }
 
-/// What the share group code uses of its broker during one step.
+/// The parts of a broker that the share group code uses during one step.
 struct Context<'a> {
     at: usize,
     now: Now,
@@ -78,7 +78,7 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// A request number that this broker has never used.
+    /// Returns a request id that this broker has never used.
     fn next_number(&mut self) -> u64 {
         *self.numbers += 1;
         *self.numbers
@@ -116,7 +116,7 @@ impl ShareBroker {
         self.leaders.retain(|key, leader| {
             let topic = image.topic_by_id(key.topic);
             let state = topic.and_then(|topic| topic.partitions.get(&key.partition));
-            // After two epochs another broker may have led in between.
+            // If the epoch has advanced by two or more, another broker may have led in between.
             state.is_some_and(|state| {
                 state.leader == Some(node) && state.leader_epoch <= leader.epoch().next()
             })
@@ -137,7 +137,9 @@ impl ShareBroker {
                     initializer.handle_response(number, &result, cx.now.mono);
                 }
             }
-            ShareMessage::DeadLetters { .. } => unreachable!("the broker appends them itself"),
+            ShareMessage::DeadLetters { .. } => {
+                unreachable!("the broker appends dead letters before it dispatches share messages")
+            }
         }
     }
 
@@ -220,7 +222,7 @@ impl Broker {
         now: Now,
         out: &mut Out,
     ) {
-        // After an error the write is repeated when it times out.
+        // After an error, the write is retried when it times out.
         if result.is_ok() {
             self.with_shares(now, out, |shares, cx| {
                 shares.leaders.values_mut().for_each(|it| it.complete_dead_letters(number, cx));
@@ -228,7 +230,7 @@ impl Broker {
         }
     }
 
-    /// Starts to initialize the share-partitions that a heartbeat's response asks for.
+    /// Starts initializing the share-partitions that a heartbeat response requests.
     pub(super) fn initialize_share_state(
         &mut self,
         group: GroupId,
@@ -250,7 +252,10 @@ impl Broker {
             shares.armed.take_if(|armed| *armed <= now.mono);
             let next = shares.poll(cx).filter(|next| shares.armed.is_none_or(|it| *next < it));
             // Otherwise the run would loop without advancing its clock.
-            assert!(next.is_none_or(|next| now.mono < next), "work that is due remains undone");
+            assert!(
+                next.is_none_or(|next| now.mono < next),
+                "a deadline that is already due was not handled"
+            );
             shares.armed = next.or(shares.armed);
             for due in next.into_iter().chain(coordinator_deadline) {
                 cx.out.step(due.since(now.mono), Step::Coordinators { at, life });

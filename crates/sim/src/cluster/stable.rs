@@ -1,5 +1,5 @@
-//! What a consumer with `isolation.level=read_committed` gets from a replica: only records before the last stable
-//! offset, and of these only committed ones.
+//! Reads from a replica with `isolation.level=read_committed`: only committed records below the last stable offset are
+//! visible.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use ottla_types::Offset;
 use super::replica::Replica;
 use crate::event::{Copied, InTransaction};
 
-/// Most bytes that a consumer reads at once.
+/// The maximum size of one consumer read, in bytes.
 const READ_BYTES: usize = 4_000;
 
 impl Replica {
-    /// Reads from an offset before the last stable one; returns where the read ends, and its batches, including those
-    /// that a consumer must skip.
+    /// Reads from an offset below the last stable offset. Returns the end offset of the read and its batches, including
+    /// those that a consumer must skip.
     ///
-    /// It skips as Kafka's clients do: all batches of a producer from the first offset of an aborted
-    /// transaction to the marker that ends it.
+    /// Batches are skipped as in Kafka's clients: all batches of a producer from the first offset of an aborted
+    /// transaction to its abort marker.
     pub(super) fn read_stable(&mut self, from: Offset) -> (Offset, Vec<InTransaction>) {
         let stable = self.last_stable_offset();
         let bytes =
@@ -29,7 +29,7 @@ impl Replica {
         let mut aborted = aborted.into_iter().peekable();
         let (mut skipped, mut found, mut next) = (BTreeSet::new(), Vec::new(), from);
         for batch in Batches::new(bytes) {
-            let batch = batch.expect("the log holds whole batches");
+            let batch = batch.expect("the log holds valid batches");
             let header = batch.header();
             next = header.next_offset();
             while let Some(one) = aborted.next_if(|one| one.first_offset < next) {
@@ -38,17 +38,19 @@ impl Replica {
             let (producer, epoch) = header
                 .producer_id
                 .zip(header.producer_epoch)
-                .expect("all that is written here is in transactions");
-            if let Some(committed) = marker_in(&batch).expect("markers are plain") {
+                .expect("every batch in this topic is transactional");
+            if let Some(committed) = marker_in(&batch).expect("markers are well-formed") {
                 if !committed {
                     skipped.remove(&producer);
                 }
                 continue;
             }
-            let records = batch.records(&DecompressLimits::default()).expect("records are plain");
+            let records = batch
+                .records(&DecompressLimits::default())
+                .expect("the records are not compressed");
             let copied = records.map(|record| {
-                let value = record.expect("whole batches hold whole records").value;
-                Copied::from_bytes(&value.expect("copies have values"))
+                let value = record.expect("a valid batch holds valid records").value;
+                Copied::from_bytes(&value.expect("a copied record has a value"))
             });
             found.push(InTransaction {
                 base: header.base_offset.0,

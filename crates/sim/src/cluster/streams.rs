@@ -1,8 +1,8 @@
-//! The streams group (KIP-1071) of the simulation: its topology, and what the broker does with the coordinator's
-//! responses and records.
+//! The streams group (KIP-1071) of the simulation: its topology, and how the broker handles the coordinator's responses
+//! and records.
 //!
-//! A stateless subtopology reads the data topic, and gets more tasks as that gets partitions. It writes a repartition
-//! topic, which a stateful subtopology reads. The members process no records.
+//! A stateless subtopology reads the data topic, and gains tasks as that topic gains partitions. It writes to a
+//! repartition topic, which a stateful subtopology reads. The members process no records.
 
 mod member;
 
@@ -73,7 +73,7 @@ fn input_topic(task: &Task) -> &'static str {
     if task.subtopology.as_str() == STATELESS { DATA } else { REPARTITION }
 }
 
-/// Reports assignments and offset commits, and creates the internal topics that a response names as missing.
+/// Reports assignments and offset commits, and creates the internal topics that a response lists as missing.
 pub(super) fn observe_response(
     caller: &Caller<GroupShard>,
     response: &Response,
@@ -125,7 +125,7 @@ fn create_internal_topics(assignment: &StreamsAssignment, at: usize, out: &mut O
     }
 }
 
-/// The removal of a member, if this record of the group coordinator is a member's tombstone.
+/// Returns a removal event if this group coordinator record is a member's tombstone.
 pub(super) fn observe_record(record: &Record) -> Option<Event> {
     let mut key = Reader::new(record.key.clone());
     if record.value.is_some() || key.i16("record type") != Ok(MEMBER_RECORD) {

@@ -1,5 +1,5 @@
-//! The transaction coordinator in the simulation: its settings, its answers, and its requests that are under way, which
-//! are markers for the leaders of partitions, and a request for a producer id.
+//! The transaction coordinator in the simulation: its settings, its responses, and its outgoing requests (markers to
+//! partition leaders, and producer id allocation).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::coordinator::{Caller, Kind};
 use super::{About, Ask, Message, Out, Step, Terms};
 use crate::event::BrokerEvent;
 
-/// The topic of the coordinator's records, with one partition.
+/// The single-partition topic that stores the coordinator's records.
 pub(crate) const TRANSACTIONS: &str = "__transaction_state";
 
-/// How long a transaction may be open.
+/// The transaction timeout.
 pub(super) const TIMEOUT_MS: i32 = 10_000;
-/// A request that is not answered within this time is sent again.
+/// A request that gets no response within this time is retried.
 const RETRY: Duration = Duration::from_millis(400);
 
 impl Kind for TxnShard {
@@ -34,7 +34,7 @@ impl Kind for TxnShard {
     }
 
     fn answer(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
-        // Only this producer has the id and epoch now: all transactions of older epochs are over.
+        // This producer now owns the id and epoch exclusively: all transactions of older epochs have ended.
         let current = match (&caller.request, &response) {
             (Request::InitProducerId(_), Response::InitProducerId(Ok(current))) => Some(*current),
             (Request::AddPartitions(add), Response::AddPartitions(Ok(()))) => Some(add.producer),
@@ -47,17 +47,17 @@ impl Kind for TxnShard {
     }
 }
 
-/// Requests of the transaction coordinator that are under way.
+/// The transaction coordinator's requests in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
-    /// Markers, each for one partition.
+    /// The markers by request id, each for one partition.
     markers: BTreeMap<u64, Markers>,
     wants_id: bool,
     armed: bool,
 }
 
 impl Broker {
-    /// Sends the requests that the transaction coordinator wants sent.
+    /// Executes the transaction coordinator's effects by sending the corresponding requests.
     pub(super) fn carry_out(&mut self, effects: Vec<Effect>, out: &mut Out) {
         for effect in effects {
             match effect {
@@ -89,7 +89,7 @@ impl Broker {
         }
     }
 
-    /// Sends unanswered requests again.
+    /// Retries the requests that have no response yet.
     pub(super) fn repeat_outgoing(&mut self, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
         process.outgoing.armed = false;
@@ -112,10 +112,10 @@ impl Broker {
         }
     }
 
-    /// Takes the first producer id of the block that the controller has allocated; the others are not used.
+    /// Passes the first producer id of a newly allocated block to the coordinator; the rest of the block is unused.
     pub(super) fn take_producer_id(&mut self, first: ProducerId, now: Now, out: &mut Out) {
         let Some(process) = &mut self.process else { return };
-        // The network may duplicate an answer; its id is in use already.
+        // The network may duplicate a response, in which case the id is already in use.
         if process.producer_id.is_some_and(|last| first <= last) {
             return;
         }
@@ -142,7 +142,7 @@ impl Broker {
         }
     }
 
-    /// Takes the answer of a partition's leader to a marker.
+    /// Handles a partition leader's response to a marker.
     pub(super) fn marked(
         &mut self,
         number: u64,
@@ -153,7 +153,8 @@ impl Broker {
         let Some(process) = &mut self.process else { return };
         let markers = &mut process.outgoing.markers;
         let done = match result {
-            // `InvalidProducerEpoch`: a newer epoch has written there, so this transaction had its marker before.
+            // `InvalidProducerEpoch`: a newer epoch has written to the partition, so this transaction's marker is
+            // already there.
             Ok(()) | Err(ErrorCode::InvalidProducerEpoch) => markers.remove(&number),
             Err(ErrorCode::TransactionCoordinatorFenced) => {
                 markers.remove(&number);
@@ -169,7 +170,7 @@ impl Broker {
     }
 }
 
-/// The partition of a marker; each is sent for one partition.
+/// The partition of a marker; every marker is sent for exactly one partition.
 pub(super) fn only(marker: &Markers) -> Option<&TopicPartition> {
     marker.partitions.first()
 }

@@ -1,9 +1,9 @@
 //! AcknowledgedIsKept: an acknowledged batch is in the log of every later leader.
 //!
-//! Checked whenever a leader begins to serve: every acknowledged batch is in its metadata log, or
-//! below the snapshot that it installed (whose state [`super::ConsistentCommittedData`] compares).
+//! Checked whenever a leader becomes active: every acknowledged batch is in its metadata log, or is covered by the
+//! snapshot that it installed (whose state [`super::EqualStates`] compares).
 //!
-//! Source: the meaning of an acknowledgement; Ongaro, dissertation, section 3.6.3 (leader completeness).
+//! Source: the definition of an acknowledgement; Ongaro, dissertation, section 3.6.3 (leader completeness).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,7 +16,7 @@ struct Log {
     batches: BTreeMap<u64, BatchId>,
 }
 
-/// See the file.
+/// Checks that every later leader has each acknowledged batch.
 #[derive(Debug, Default)]
 pub struct AcknowledgedIsKept {
     acknowledged: BTreeMap<u64, BatchId>,
@@ -49,7 +49,9 @@ impl Invariant for AcknowledgedIsKept {
                     batch.base >= log.start && log.batches.get(&batch.base) != Some(batch)
                 });
                 if let Some(lost) = lost {
-                    return Err(format!("{disk:?} leads {epoch} without acknowledged {lost:?}"));
+                    return Err(format!(
+                        "{disk:?} became leader in epoch {epoch} without acknowledged batch {lost:?}"
+                    ));
                 }
             }
             _ => {}

@@ -1,15 +1,15 @@
-//! AcknowledgedIsReplicated: when a producer with acks=all is answered, `min.insync.replicas`
-//! replicas hold its records, on disk if the topic promises that.
+//! AcknowledgedIsReplicated: when a produce request with acks=all is acknowledged, `min.insync.replicas` replicas have
+//! its records, and have synced them if the topic's durability setting requires it.
 //!
-//! This looks at the disks of the replicas, not at what the leader knows of them.
+//! This checks the replicas' actual logs, not the leader's view of them.
 //!
-//! Source: KIP-966 (fewer replicas commit nothing); `ottla.durability`.
+//! Source: KIP-966 (nothing is committed with fewer replicas); `ottla.durability`.
 
 use super::Invariant;
 use super::logs::{Log, Logs};
 use crate::event::{BrokerEvent, Event};
 
-/// See the file.
+/// Checks that enough replicas have each acknowledged batch.
 #[derive(Debug, Default)]
 pub struct AcknowledgedIsReplicated {
     logs: Logs,
@@ -29,7 +29,7 @@ impl Invariant for AcknowledgedIsReplicated {
         let found = self.logs.of(partition).filter(holds).count();
         if found < *copies {
             return Err(format!(
-                "{node} acknowledged {batch:?} of {partition:?}, which {found} replicas hold"
+                "broker {node} acknowledged {batch:?} of {partition:?}, but only {found} replicas have it"
             ));
         }
         Ok(())

@@ -20,7 +20,7 @@ use crate::group_event::{LeaderEvent, ShareEvent};
 /// The holder and the expiry of the lock on each offset.
 type Locks = BTreeMap<u64, (Member, MonoTime)>;
 
-/// See the file.
+/// Checks that at most one member holds a record's acquisition lock.
 #[derive(Debug)]
 pub struct AcquisitionIsExclusive {
     lock_duration: Duration,
@@ -28,7 +28,7 @@ pub struct AcquisitionIsExclusive {
 }
 
 impl AcquisitionIsExclusive {
-    /// For groups with this `share.record.lock.duration.ms`.
+    /// Creates the invariant for groups with this `share.record.lock.duration.ms`.
     pub fn new(lock_duration: Duration) -> Self {
         Self { lock_duration, locks: BTreeMap::new() }
     }
@@ -64,7 +64,8 @@ impl Invariant for AcquisitionIsExclusive {
                 && (ack.is_none() || holder != member)
             {
                 return Err(format!(
-                    "{holder} holds {offset} of {key} in epoch {epoch}: {event:?}"
+                    "{holder} holds the lock on offset {offset} of {key} in epoch {epoch}, which conflicts with \
+                     {event:?}"
                 ));
             }
             if ack.is_none() || (ack == Some(Ack::Renew) && lock.is_some()) {

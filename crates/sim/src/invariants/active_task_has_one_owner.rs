@@ -12,7 +12,7 @@ use super::task_owners::TaskOwners;
 use crate::event::Event;
 use crate::group_event::TaskOwner;
 
-/// See the file.
+/// Checks that at most one member owns each active task.
 #[derive(Debug, Default)]
 pub struct ActiveTaskHasOneOwner {
     owners: TaskOwners,

@@ -1,11 +1,11 @@
-//! AnsweredIsKnown: what a client was told is in the image of every later leader.
+//! AnsweredIsKnown: every result acknowledged to a client is in the image of every later leader.
 //!
-//! A created topic exists unless a client asked to delete it, and a deleted one does not. A registered broker has the
-//! epoch that it was told, or a later one, unless a client asked to unregister it. Allocated producer ids are not free.
-//! A config has the acknowledged value or a later one.
+//! A created topic exists unless a client requested its deletion, and a deleted topic does not exist. A registered
+//! broker has its acknowledged epoch or a later one, unless a client requested to unregister it. Allocated producer ids
+//! are not free. A config has the acknowledged value or a later one.
 //!
-//! Source: Kafka's `QuorumController`, which completes a request once its records are committed;
-//! Ongaro, dissertation, section 3.6.3 (leader completeness).
+//! Source: Kafka's `QuorumController`, which completes a request once its records are committed; Ongaro, dissertation,
+//! section 3.6.3 (leader completeness).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use ottla_types::Uuid;
 use super::Invariant;
 use crate::event::{Answer, Ask, Event, Said, View};
 
-/// See the file.
+/// Checks that every later leader's image has each acknowledged result.
 #[derive(Debug, Default)]
 pub struct AnsweredIsKnown {
     created: BTreeSet<Uuid>,
@@ -22,7 +22,7 @@ pub struct AnsweredIsKnown {
     doomed: BTreeSet<Uuid>,
     configured: BTreeMap<Uuid, u64>,
     registered: BTreeMap<u32, u64>,
-    /// The newest epoch of each broker that a client asked to unregister.
+    /// For each broker, the latest epoch that a client requested to unregister.
     leaving: BTreeMap<u32, u64>,
     producer_ids: u64,
 }
@@ -68,26 +68,32 @@ impl AnsweredIsKnown {
     fn check(&self, view: &View) -> Result<(), String> {
         let there = |id: &&Uuid| view.topics.contains_key(id);
         if let Some(id) = self.created.difference(&self.doomed).find(|id| !there(id)) {
-            return Err(format!("topic {id} was created and is not there"));
+            return Err(format!("topic {id} was created but is missing"));
         }
         if let Some(id) = self.deleted.iter().find(there) {
-            return Err(format!("topic {id} was deleted and is there"));
+            return Err(format!("topic {id} was deleted but still exists"));
         }
         for (id, value) in &self.configured {
             let known = view.topics.get(id);
             if known.is_some_and(|known| known.is_none_or(|known| known < *value)) {
-                return Err(format!("topic {id} was given {value} and has {known:?}"));
+                return Err(format!(
+                    "the config of topic {id} was set to {value} but is {known:?}"
+                ));
             }
         }
         for (node, epoch) in &self.registered {
             let known = view.brokers.get(node);
             if known.is_none_or(|known| known < epoch) {
-                return Err(format!("broker {node} registered in {epoch} is known in {known:?}"));
+                return Err(format!(
+                    "broker {node} was registered with epoch {epoch} but has epoch {known:?}"
+                ));
             }
         }
         if view.next_producer_id < self.producer_ids {
             let (end, next) = (self.producer_ids, view.next_producer_id);
-            return Err(format!("producer ids up to {end} are taken, {next} is called free"));
+            return Err(format!(
+                "producer ids up to {end} are allocated, but the next free id is {next}"
+            ));
         }
         Ok(())
     }
@@ -104,7 +110,7 @@ impl Invariant for AnsweredIsKnown {
             Said::Asked(ask) => self.asked(ask),
             Said::Answered(answer) => self.answered(answer),
             Said::Leads(view) => {
-                return self.check(view).map_err(|what| format!("{what} ({disk:?} leads)"));
+                return self.check(view).map_err(|what| format!("{what} (on leader {disk:?})"));
             }
             Said::Partition { .. } => {}
         }

@@ -1,17 +1,17 @@
-//! CommittedOffsetsStay: a group never gets an older offset than the last one that was acknowledged as committed,
-//! whichever broker coordinates it.
+//! CommittedOffsetsStay: an offset fetch never returns an offset below the last acknowledged commit, whichever broker
+//! is the coordinator.
 //!
-//! Members of the simulation commit growing offsets, beginning with the committed one of the group. A coordinator that
-//! does not know yet that another has taken over may answer with old offsets.
+//! Simulated members commit increasing offsets, starting from the group's committed offset. A deposed coordinator that
+//! has not yet learned of its successor may return stale offsets.
 //!
-//! Source: the meaning of a commit; Kafka's coordinator, which loads the partition when it fails over.
+//! Source: the definition of an offset commit; Kafka's coordinator, which loads the partition on failover.
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::{BrokerEvent, Event};
 
-/// See the file.
+/// Checks that a group's committed offsets are never lost.
 #[derive(Debug, Default)]
 pub struct CommittedOffsetsStay {
     /// The last offset of each partition, and the leader epoch in which it was committed.
@@ -33,7 +33,7 @@ impl Invariant for CommittedOffsetsStay {
                 let (known, since) = self.committed.get(of).copied().unwrap_or_default();
                 if *offset < known && since <= *leader_epoch {
                     return Err(format!(
-                        "{node} tells {offset} of partition {of}, {known} was committed"
+                        "broker {node} returned offset {offset} for partition {of}, but {known} was committed"
                     ));
                 }
             }

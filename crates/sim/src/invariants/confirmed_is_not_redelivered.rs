@@ -1,9 +1,9 @@
 //! ConfirmedIsNotRedelivered: once a leader has confirmed that a record is accepted or rejected, that leader does not
 //! deliver it again, and no leader of a later epoch ever delivers it.
 //!
-//! The second part also covers deliveries before the confirmation: a new leader's read of the state fences the writes
-//! of the old one. A deposed leader that does not know it yet may still deliver the record, as in Kafka, because an
-//! acquisition writes nothing.
+//! The second part also covers deliveries before the confirmation, because a new leader's state read fences the old
+//! leader's writes. As in Kafka, a deposed leader that has not yet learned of its successor may still deliver the
+//! record, because an acquisition writes nothing.
 //!
 //! Source: KIP-932, durable share-partition state and fencing by leader epoch.
 
@@ -18,13 +18,13 @@ use crate::group_event::{LeaderEvent, ShareEvent};
 
 #[derive(Debug, Default)]
 struct RecordHistory {
-    /// The latest epoch in which it was delivered.
+    /// The latest epoch in which the record was delivered.
     delivered: Option<LeaderEpoch>,
-    /// The first epoch in which it was confirmed.
+    /// The first epoch in which the record was confirmed.
     confirmed: Option<LeaderEpoch>,
 }
 
-/// See the file.
+/// Checks that confirmed records are not redelivered.
 #[derive(Debug, Default)]
 pub struct ConfirmedIsNotRedelivered {
     records: BTreeMap<ShareKey, BTreeMap<u64, RecordHistory>>,
@@ -55,7 +55,9 @@ impl Invariant for ConfirmedIsNotRedelivered {
                 Some(*epoch) < record.delivered
             };
             if is_violated {
-                return Err(format!("{offset} of {key} is confirmed and redelivered: {record:?}"));
+                return Err(format!(
+                    "offset {offset} of {key} was both confirmed and redelivered: {record:?}"
+                ));
             }
         }
         Ok(())

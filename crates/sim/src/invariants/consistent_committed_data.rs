@@ -1,17 +1,17 @@
-//! ConsistentCommittedData: at one offset, all replicas have the same batch.
+//! ConsistentCommittedData: all replicas have the same batch at any given offset.
 //!
 //! This compares all batches that any replica ever had in its metadata log, including those from before restarts and on
 //! wiped disks.
 //!
-//! Source: Kafka's `RaftEventSimulationTest.ConsistentCommittedData`; Ongaro, dissertation,
-//! section 3.6.3 (state machine safety).
+//! Source: Kafka's `RaftEventSimulationTest.ConsistentCommittedData`; Ongaro, dissertation, section 3.6.3 (state
+//! machine safety).
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::{BatchId, Event};
 
-/// See the file.
+/// Checks that all metadata logs agree on committed batches.
 #[derive(Debug, Default)]
 pub struct ConsistentCommittedData {
     batches: BTreeMap<u64, BatchId>,
@@ -20,7 +20,7 @@ pub struct ConsistentCommittedData {
 impl ConsistentCommittedData {
     fn batch(&mut self, who: &Event, batch: BatchId) -> Result<(), String> {
         let known = *self.batches.entry(batch.base).or_insert(batch);
-        // Neither may another batch begin inside this one, nor this one inside another.
+        // A batch must not begin inside another batch.
         let before = self.batches.range(..batch.base).next_back();
         let overlaps = before.is_some_and(|(_, before)| before.end > batch.base);
         if known != batch || overlaps {

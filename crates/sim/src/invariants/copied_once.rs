@@ -1,9 +1,9 @@
-//! CopiedOnce: a consumer of committed transactions reads each number of an input once, and in order, in every
-//! partition that it is copied to.
+//! CopiedOnce: a `read_committed` consumer reads each number of an input exactly once, and in order, in every partition
+//! that it is copied to.
 //!
-//! A copier stores its position in the same transaction. If a number is missing in one partition, only a part of a
-//! transaction was committed. If it comes twice, a part of a transaction was lost, or two processes had the same
-//! transactional id at the same time.
+//! A copier commits its position in the same transaction. A number that is missing from one partition means that a
+//! transaction was only partially committed. A duplicate means that part of a transaction was lost, or that two
+//! processes used the same transactional id at the same time.
 //!
 //! Source: KIP-98, KIP-447; reliability rows "transactions are whole" and "read, process, write".
 
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that each input number is read exactly once and in order.
 #[derive(Debug, Default)]
 pub struct CopiedOnce {
-    /// The next number for each consumer, partition and input.
+    /// The next expected number for each consumer, partition and input.
     next: BTreeMap<(usize, Partition, u32), u64>,
 }
 
@@ -38,7 +38,7 @@ impl Invariant for CopiedOnce {
                 let next = self.next.entry((*reader, *partition, copied.input)).or_default();
                 if copied.number != *next {
                     return Err(format!(
-                        "{node} has {copied:?} at {} of {partition:?}, {next} is next",
+                        "broker {node} returned {copied:?} at offset {} of {partition:?}, expected number {next}",
                         batch.base
                     ));
                 }

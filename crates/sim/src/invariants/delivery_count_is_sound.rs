@@ -1,9 +1,9 @@
-//! DeliveryCountIsSound: a record's delivery count starts at 1, never exceeds the limit, and rises by one with each
+//! DeliveryCountIsSound: a record's delivery count starts at 1, never exceeds the limit, and increases by one with each
 //! delivery by the same leader. A later leader continues with the last count or the next one.
 //!
-//! An acquisition is not stored, so a new leader may repeat a count; KIP-932 promises no exact count. That a count
-//! never falls is Ottla's own guarantee: it redelivers a record only after the release is stored. Deliveries by a
-//! leader older than the record's last one are only checked against the limit.
+//! An acquisition is not stored, so a new leader may repeat a count; KIP-932 does not guarantee an exact count. Ottla
+//! additionally guarantees that a count never decreases, because it redelivers a record only after the release is
+//! stored. Deliveries by a leader older than the record's latest leader are checked only against the limit.
 //!
 //! Source: KIP-932, delivery count and `group.share.delivery.count.limit`.
 
@@ -16,7 +16,7 @@ use super::Invariant;
 use crate::event::Event;
 use crate::group_event::{LeaderEvent, ShareEvent};
 
-/// See the file.
+/// Checks the delivery count of each acquired record.
 #[derive(Debug)]
 pub struct DeliveryCountIsSound {
     limit: u16,
@@ -25,7 +25,7 @@ pub struct DeliveryCountIsSound {
 }
 
 impl DeliveryCountIsSound {
-    /// For groups with this `share.delivery.count.limit`.
+    /// Creates the invariant for groups with this `share.delivery.count.limit`.
     pub fn new(limit: u16) -> Self {
         Self { limit, deliveries: BTreeMap::new() }
     }
@@ -45,7 +45,7 @@ impl Invariant for DeliveryCountIsSound {
         };
         if self.limit < *count {
             return Err(format!(
-                "{offsets:?} of {key} have delivery count {count}, over the limit"
+                "offsets {offsets:?} of {key} have delivery count {count}, which exceeds the limit"
             ));
         }
         let deliveries = self.deliveries.entry(key.clone()).or_default();
@@ -58,7 +58,7 @@ impl Invariant for DeliveryCountIsSound {
             };
             if !allowed.contains(count) {
                 return Err(format!(
-                    "{offset} of {key} has delivery count {count} in epoch {epoch}, after {last:?}"
+                    "offset {offset} of {key} has delivery count {count} in epoch {epoch}, after {last:?}"
                 ));
             }
             deliveries.insert(offset, (*epoch, *count));

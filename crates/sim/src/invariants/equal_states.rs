@@ -1,17 +1,17 @@
-//! EqualStates: at one offset, every state machine has the same state.
+//! EqualStates: all state machines have the same state at any given offset.
 //!
-//! This holds whether the state was reached batch by batch, by an installed snapshot, or by reading the disk after a
-//! crash: the controller's image is a function of the log and of nothing else.
+//! This holds whether the state was reached batch by batch, by installing a snapshot, or by replaying the disk after a
+//! crash: the controller's image is a function of the log alone.
 //!
-//! Source: Ongaro, dissertation, section 3.6.3 (state machine safety); KIP-630 (a snapshot stands
-//! for the log below it).
+//! Source: Ongaro, dissertation, section 3.6.3 (state machine safety); KIP-630 (a snapshot is equivalent to the log
+//! before it).
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::Event;
 
-/// See the file.
+/// Checks that all state machines have the same digest at each offset.
 #[derive(Debug, Default)]
 pub struct EqualStates {
     states: BTreeMap<u64, u64>,
@@ -32,7 +32,7 @@ impl Invariant for EqualStates {
         };
         let known = *self.states.entry(end).or_insert(state);
         if known != state {
-            return Err(format!("two states at offset {end}: {known:x} and {state:x}"));
+            return Err(format!("state digests differ at offset {end}: {known:x} and {state:x}"));
         }
         Ok(())
     }

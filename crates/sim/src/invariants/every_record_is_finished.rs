@@ -1,8 +1,9 @@
-//! EveryRecordIsFinished: after the faults have stopped, the start offset of every share-partition of a group with
-//! members reaches the high watermark that its partition had when the cluster had recovered.
+//! EveryRecordIsFinished: after the faults have stopped, the start offset of every share-partition of a non-empty group
+//! reaches the high watermark that its partition had when the cluster recovered.
 //!
-//! Together with `StartOffsetSkipsNothing`, every record is eventually accepted or archived. That takes every part: the
-//! partition is initialized and assigned, its state is loaded, locks expire, and dead letters are written.
+//! Together with `StartOffsetSkipsNothing`, this means that every record is eventually accepted or archived. It
+//! exercises every component: the partition is initialized and assigned, its state is loaded, locks expire, and dead
+//! letters are written.
 //!
 //! Source: KIP-932, at-least-once delivery.
 
@@ -15,7 +16,7 @@ use super::Invariant;
 use crate::event::Event;
 use crate::group_event::{LeaderEvent, ShareEvent};
 
-/// See the file.
+/// Checks that every share-partition catches up by the end of a run.
 #[derive(Debug, Default)]
 pub struct EveryRecordIsFinished {
     start_offsets: BTreeMap<ShareKey, Offset>,

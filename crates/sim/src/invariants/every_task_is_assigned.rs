@@ -1,6 +1,6 @@
 //! EveryTaskIsAssigned: after the faults have stopped, every task of the streams group is active on exactly one member,
-//! and members differ by at most one active task. A stateful task has as many standby tasks as are configured and as
-//! there are other processes, and no warm-up task is left.
+//! and the members' active task counts differ by at most one. A stateful task has the configured number of standby
+//! tasks, limited by the number of other processes, and no warm-up task remains.
 //!
 //! This checks the tasks that the members run, not the coordinator's view of them.
 //!
@@ -14,14 +14,14 @@ use super::Invariant;
 use crate::event::Event;
 use crate::group_event::{StreamsEvent, TaskOwner};
 
-/// See the file.
+/// Checks that the final task assignment is complete and balanced.
 #[derive(Debug)]
 pub struct EveryTaskIsAssigned {
     standby_replicas: usize,
 }
 
 impl EveryTaskIsAssigned {
-    /// For a group with this `streams.num.standby.replicas`.
+    /// Creates the invariant for a group with this `streams.num.standby.replicas`.
     pub fn new(standby_replicas: usize) -> Self {
         Self { standby_replicas }
     }

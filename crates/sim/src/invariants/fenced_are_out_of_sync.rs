@@ -1,12 +1,12 @@
-//! FencedAreOutOfSync: a broker that is fenced or shutting down is in no ISR, unless it is the only member. Otherwise
-//! commits would wait for it, and it could be elected.
+//! FencedAreOutOfSync: a broker that is fenced or shutting down is not in any ISR, unless it is the only member.
+//! Otherwise commits would wait for it, and it could be elected leader.
 //!
 //! Source: KIP-841.
 
 use super::Invariant;
 use crate::event::Event;
 
-/// See the file.
+/// Checks that inactive brokers are removed from every ISR.
 #[derive(Debug)]
 pub struct FencedAreOutOfSync;
 
@@ -20,7 +20,10 @@ impl Invariant for FencedAreOutOfSync {
             Event::Metadata { partition, state, away }
                 if state.isr.len() > 1 && !away.is_empty() =>
             {
-                Err(format!("{away:?} count as in sync in {partition:?}: {:?}", state.isr))
+                Err(format!(
+                    "inactive brokers {away:?} are in the ISR of {partition:?}: {:?}",
+                    state.isr
+                ))
             }
             _ => Ok(()),
         }

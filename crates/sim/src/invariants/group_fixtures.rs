@@ -1,4 +1,4 @@
-//! Events of share groups and streams groups for the tests of the invariants.
+//! Share and streams group events for the invariants' tests.
 
 use std::ops::Range;
 

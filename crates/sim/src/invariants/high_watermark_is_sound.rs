@@ -1,5 +1,5 @@
-//! HighWatermarkIsSound: within an epoch a leader's high watermark only grows, and every replica
-//! that counts as in sync has all that lies below it, on disk if the topic promises that.
+//! HighWatermarkIsSound: within an epoch a leader's high watermark never decreases, and every in-sync replica has all
+//! records below it, synced if the topic's durability setting requires it.
 //!
 //! Source: Kafka's `Partition.maybeIncrementLeaderHW`; KIP-966; `ottla.durability`.
 
@@ -9,13 +9,13 @@ use super::Invariant;
 use super::logs::{Log, Logs};
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks each leader's high watermark against the logs of its ISR.
 #[derive(Debug, Default)]
 pub struct HighWatermarkIsSound {
     logs: Logs,
-    /// Leader epoch and ISR by the newest metadata.
+    /// The leader epoch and ISR according to the latest metadata.
     in_sync: BTreeMap<Partition, (u32, Vec<u32>)>,
-    /// Epoch of the last leader that raised it, and its value then.
+    /// The leader epoch and value of each replica's last high watermark advance as leader.
     raised: BTreeMap<(u32, Partition), (u32, u64)>,
 }
 
@@ -35,7 +35,9 @@ impl Invariant for HighWatermarkIsSound {
         };
         let last = self.raised.insert((node, partition), (*epoch, *to));
         if let Some((_, before)) = last.filter(|(of, before)| of == epoch && to < before) {
-            return Err(format!("{node} took {partition:?} back from {before} to {to}"));
+            return Err(format!(
+                "broker {node} moved the high watermark of {partition:?} back from {before} to {to}"
+            ));
         }
         let Some((_, isr)) = self.in_sync.get(&partition).filter(|(of, _)| of == epoch) else {
             return Ok(());
@@ -43,8 +45,12 @@ impl Invariant for HighWatermarkIsSound {
         let has = |log: &Log| if *synced { log.synced } else { log.end() };
         let end = |node: &u32| self.logs.get(partition, *node).map_or(0, has);
         if let Some(behind) = isr.iter().find(|node| end(node) < *to) {
-            let what = format!("{node} calls {partition:?} committed up to {to}");
-            return Err(format!("{what}, in-sync {behind} has all up to {}", end(behind)));
+            let what =
+                format!("broker {node} advanced the high watermark of {partition:?} to {to}");
+            return Err(format!(
+                "{what}, but in-sync replica {behind} has only reached {}",
+                end(behind)
+            ));
         }
         Ok(())
     }

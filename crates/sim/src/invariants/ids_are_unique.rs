@@ -1,10 +1,10 @@
-//! IdsAreUnique: ids and epochs that were handed out once are never handed out again.
+//! IdsAreUnique: ids and epochs are never reused.
 //!
-//! No two topics have one id, no two registrations one broker epoch, no two blocks one producer id. An id that no
-//! client was told does not count, because it is not in use.
+//! No two topics share an id, no two registrations share a broker epoch, and no two blocks share a producer id. An id
+//! that was never acknowledged to a client is exempt, because it is not in use.
 //!
-//! Source: Kafka's `ReplicationControlManager`, `ClusterControlManager` (a broker's epoch is an
-//! offset of the log) and `ProducerIdControlManager`.
+//! Source: Kafka's `ReplicationControlManager`, `ClusterControlManager` (a broker epoch is a log offset) and
+//! `ProducerIdControlManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use ottla_types::Uuid;
 use super::Invariant;
 use crate::event::{Answer, Event, Said};
 
-/// See the file.
+/// Checks that topic ids, broker epochs and producer ids are never reused.
 #[derive(Debug, Default)]
 pub struct IdsAreUnique {
     topics: BTreeSet<Uuid>,
     broker_epochs: BTreeMap<u64, u32>,
-    /// First id of each block, and the id after its last one.
+    /// The first id and the exclusive end of each block.
     producer_ids: BTreeMap<u64, u64>,
 }
 
@@ -31,20 +31,24 @@ impl Invariant for IdsAreUnique {
         let Event::Said { said: Said::Answered(answer), .. } = event else { return Ok(()) };
         match answer {
             Answer::TopicCreated(id) if !self.topics.insert(*id) => {
-                Err(format!("two topics have the id {id}"))
+                Err(format!("two topics have the same id {id}"))
             }
             Answer::Registered { node, epoch } => {
                 // A process that registers again gets the same epoch.
                 let other = self.broker_epochs.insert(*epoch, *node);
                 match other.filter(|other| other != node) {
-                    Some(other) => Err(format!("brokers {other} and {node} have epoch {epoch}")),
+                    Some(other) => {
+                        Err(format!("brokers {other} and {node} have the same epoch {epoch}"))
+                    }
                     None => Ok(()),
                 }
             }
             Answer::ProducerIds { first, end } => {
                 let before = self.producer_ids.range(..end).next_back();
                 if let Some((_, taken)) = before.filter(|(_, taken)| first < *taken) {
-                    return Err(format!("producer ids from {first} on, taken up to {taken}"));
+                    return Err(format!(
+                        "the producer id block starting at {first} overlaps an allocated block that ends at {taken}"
+                    ));
                 }
                 self.producer_ids.insert(*first, *end);
                 Ok(())

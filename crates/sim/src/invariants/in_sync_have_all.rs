@@ -1,4 +1,4 @@
-//! InSyncHaveAll: after every change of the metadata, all in-sync replicas have every committed record.
+//! InSyncHaveAll: after every metadata change, all in-sync replicas have every committed record.
 //!
 //! Source: KIP-966; Kafka's `PartitionChangeBuilder`.
 
@@ -8,7 +8,7 @@ use super::Invariant;
 use super::logs::Logs;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that every ISR member has all committed records.
 #[derive(Debug, Default)]
 pub struct InSyncHaveAll {
     logs: Logs,
@@ -31,7 +31,8 @@ impl Invariant for InSyncHaveAll {
         if let Some(behind) = state.isr.iter().find(|node| end(node.0) < committed) {
             let end = end(behind.0);
             return Err(format!(
-                "{behind} is in sync in {partition:?} up to {end}, {committed} is committed"
+                "broker {behind} is in the ISR of {partition:?} with log end offset {end}, below the high \
+                 watermark {committed}"
             ));
         }
         Ok(())

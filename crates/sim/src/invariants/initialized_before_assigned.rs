@@ -14,7 +14,7 @@ use super::Invariant;
 use crate::event::Event;
 use crate::group_event::ShareEvent;
 
-/// See the file.
+/// Checks that a share-partition is initialized before it is assigned, and not reset afterwards.
 #[derive(Debug, Default)]
 pub struct InitializedBeforeAssigned {
     state_epochs: BTreeMap<ShareKey, StateEpoch>,
@@ -36,7 +36,9 @@ impl Invariant for InitializedBeforeAssigned {
             ShareEvent::Initialized(epoch) => {
                 let known = self.state_epochs.entry(key.clone()).or_insert(*epoch);
                 if *known < *epoch && self.assigned.contains(key) {
-                    return Err(format!("{key} is in use with {known:?}, and reset by {epoch:?}"));
+                    return Err(format!(
+                        "{key} is assigned with {known:?}, but was reinitialized with {epoch:?}"
+                    ));
                 }
                 *known = (*known).max(*epoch);
             }

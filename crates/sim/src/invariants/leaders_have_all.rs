@@ -1,9 +1,10 @@
-//! LeadersHaveAll: a broker that begins to lead a partition has every record that was acknowledged in an earlier epoch
-//! to a producer with acks=all, and every one that a consumer could read.
+//! LeadersHaveAll: a broker that becomes a partition's leader has every record that was acknowledged to a producer with
+//! acks=all in an earlier epoch, and every record that a consumer could read.
 //!
-//! Only earlier epochs count, because a broker may learn late of its election, when another one leads already.
+//! Only earlier epochs are checked, because a broker may learn of its election late, when another broker is already the
+//! leader.
 //!
-//! Source: the promise of acks=all; KIP-966 (only replicas with all committed records are elected).
+//! Source: the guarantee of acks=all; KIP-966 (only replicas with all committed records are elected).
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,15 @@ use super::Invariant;
 use super::logs::Logs;
 use crate::event::{BatchId, BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that a new leader has all acknowledged and committed records.
 #[derive(Debug, Default)]
 pub struct LeadersHaveAll {
     logs: Logs,
-    /// The epoch in which each broker leads.
+    /// The epoch in which each broker is the leader.
     epochs: BTreeMap<(u32, Partition), u32>,
-    /// Batches with the epoch that they were acknowledged in.
+    /// The acknowledged batches, each with the epoch in which it was acknowledged.
     acknowledged: BTreeMap<Partition, Vec<(u32, BatchId)>>,
-    /// High watermarks of the leaders of each epoch.
+    /// The high watermark of each epoch's leader.
     committed: BTreeMap<Partition, BTreeMap<u32, u64>>,
 }
 
@@ -44,15 +45,19 @@ impl Invariant for LeadersHaveAll {
                 let acknowledged = self.acknowledged.get(&partition).into_iter().flatten();
                 let mut before = acknowledged.filter(|(of, _)| of < epoch).map(|(_, batch)| batch);
                 if let Some(lost) = before.find(|batch| !log.holds(batch)) {
-                    let what = format!("{node} leads {partition:?} in epoch {epoch}");
-                    return Err(format!("{what} without acknowledged {lost:?}"));
+                    let what =
+                        format!("broker {node} became leader of {partition:?} in epoch {epoch}");
+                    return Err(format!("{what} without acknowledged batch {lost:?}"));
                 }
                 let before = self.committed.get(&partition).map(|known| known.range(..epoch));
                 let committed =
                     before.and_then(|known| known.map(|(_, to)| *to).max()).unwrap_or(0);
                 if log.end() < committed {
-                    let (what, end) = (format!("{node} leads {partition:?}"), log.end());
-                    return Err(format!("{what} up to {end}, {committed} was committed"));
+                    let (what, end) =
+                        (format!("broker {node} became leader of {partition:?}"), log.end());
+                    return Err(format!(
+                        "{what} with log end offset {end}, below the high watermark {committed}"
+                    ));
                 }
             }
             _ => {}

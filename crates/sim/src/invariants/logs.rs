@@ -1,4 +1,5 @@
-//! The logs of all replicas, as events describe them. This is not an invariant; those about partitions use it.
+//! The logs of all replicas, reconstructed from events. This is not an invariant, but a helper for the partition
+//! invariants.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +8,21 @@ use crate::event::{BatchId, BrokerEvent, Event, Partition};
 /// One replica's log.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    /// First offset that may be read; what lies before was deleted.
+    /// The log start offset; earlier records were deleted.
     start: u64,
-    /// In order, without gaps.
+    /// The batches in offset order, without gaps.
     pub(crate) batches: Vec<BatchId>,
-    /// Up to where it is on disk.
+    /// The offset up to which the log is synced.
     pub(crate) synced: u64,
 }
 
 impl Log {
-    /// Offset after the last record.
+    /// The log end offset.
     pub(crate) fn end(&self) -> u64 {
         self.batches.last().map_or(self.start, |last| last.end)
     }
 
-    /// Whether it holds exactly this batch, or held it until it was deleted.
+    /// Whether the log contains exactly this batch, or its offsets are below the log start offset.
     pub(crate) fn holds(&self, batch: &BatchId) -> bool {
         let found = self.batches.binary_search_by_key(&batch.base, |held| held.base);
         batch.end <= self.start || found.is_ok_and(|at| self.batches[at] == *batch)
@@ -33,7 +34,7 @@ impl Log {
 pub(crate) struct Logs(BTreeMap<Partition, BTreeMap<u32, Log>>);
 
 impl Logs {
-    /// Takes an event into account; returns the node, the partition and the broker_event if it is about a replica.
+    /// Applies an event. For a replica event, returns its node, partition and [`BrokerEvent`].
     pub(crate) fn observe<'e>(
         &mut self,
         event: &'e Event,
@@ -42,7 +43,7 @@ impl Logs {
         let log = self.0.entry(*partition).or_default().entry(*node).or_default();
         match broker_event {
             BrokerEvent::Opened { start, synced, batches } => {
-                // What was on disk is still there, even if the new process does not know that.
+                // Synced data is still on disk, even if the new process does not know that it was synced.
                 let synced = log.synced.max(*synced);
                 *log = Log { start: *start, batches: batches.clone(), synced };
                 log.synced = synced.min(log.end());

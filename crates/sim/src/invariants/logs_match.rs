@@ -1,7 +1,8 @@
-//! LogsMatch: the offsets of a log follow each other, and its epochs never go back. If two logs have a batch of the
-//! same epoch at the same offset, it is the same batch, with the same one before it; so the logs are equal up to there.
+//! LogsMatch: the offsets in a log are contiguous, and its epochs never decrease. If two logs have a batch with the
+//! same epoch at the same offset, it is the same batch and has the same predecessor, so the logs are identical up to
+//! that point.
 //!
-//! Records that were deleted on request do not count: logs may differ there, and may have a hole.
+//! Records deleted by DeleteRecords are exempt: logs may differ there, and may have a gap.
 //!
 //! Source: KIP-101, KIP-279; Ongaro, dissertation, section 3.5 (log matching).
 
@@ -10,13 +11,13 @@ use std::collections::{BTreeMap, HashMap};
 use super::Invariant;
 use crate::event::{BatchId, BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks the log matching property for partition logs.
 #[derive(Debug, Default)]
 pub struct LogsMatch {
     logs: BTreeMap<(u32, Partition), Vec<BatchId>>,
-    /// Each batch by offset and epoch, with the one before it.
+    /// Each batch and its predecessor, keyed by partition, offset and epoch.
     known: HashMap<(Partition, u64, u32), (BatchId, Option<BatchId>)>,
-    /// Offset up to which clients have asked to delete records.
+    /// The offset below which clients have requested the deletion of records.
     deleted: BTreeMap<Partition, u64>,
 }
 
@@ -31,15 +32,17 @@ impl LogsMatch {
             (last.end == batch.base || hole) && last.epoch <= batch.epoch
         });
         if !follows {
-            return Err(format!("{node} appends {batch:?} to {partition:?} behind {last:?}"));
+            return Err(format!(
+                "broker {node} appended {batch:?} to {partition:?} after {last:?}"
+            ));
         }
         let before = last.filter(|last| deleted < last.end);
         let place = (partition, batch.base, batch.epoch);
         let (known, known_before) = *self.known.entry(place).or_insert((*batch, before));
         let differs = before.zip(known_before).is_some_and(|(own, known)| own != known);
         if known != *batch || (differs && deleted < batch.base) {
-            let others = format!("others have {known:?} behind {known_before:?}");
-            let own = format!("{node} appends {batch:?} to {partition:?} behind {last:?}");
+            let others = format!("but another replica has {known:?} after {known_before:?}");
+            let own = format!("broker {node} appended {batch:?} to {partition:?} after {last:?}");
             return Err(format!("{own}, {others}"));
         }
         Ok(())
@@ -90,7 +93,10 @@ mod tests {
         let (first, other, second) = (batch(0, 2, 1), batch(0, 2, 2), batch(2, 3, 3));
         let hole = written(1, &[first, batch(3, 4, 3)]);
         assert!(check(std::slice::from_ref(&hole)).is_some());
-        assert!(check(&[written(1, &[batch(0, 2, 4), second])]).is_some(), "an epoch goes back");
+        assert!(
+            check(&[written(1, &[batch(0, 2, 4), second])]).is_some(),
+            "a decreasing epoch must be detected"
+        );
         let one = written(1, &[first, second]);
         assert!(check(&[one.clone(), written(2, &[other, second])]).is_some());
         assert_eq!(check(&[one.clone(), written(2, &[first, second])]), None);

@@ -1,18 +1,17 @@
-//! MajorityReachedHighWatermark: what a leader commits is on the disks of a majority of voters.
+//! MajorityReachedHighWatermark: every batch that a leader commits is on the disks of a majority of voters.
 //!
-//! A disk has a batch if it is in its write-ahead log or covered by a snapshot that it installed.
-//! While voters change, the majority may be that of the voters before the change or after it:
-//! several entries can be committed together before the first of them is applied.
+//! A disk has a batch if the batch is in its write-ahead log or is covered by an installed snapshot. During a voter
+//! change, a majority of either the old or the new voter set suffices, because several entries can be committed
+//! together before the first of them is applied.
 //!
-//! Source: Kafka's `RaftEventSimulationTest.MajorityReachedHighWatermark`; Ongaro, dissertation,
-//! section 3.6.2.
+//! Source: Kafka's `RaftEventSimulationTest.MajorityReachedHighWatermark`; Ongaro, dissertation, section 3.6.2.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::Invariant;
 use crate::event::{BatchId, DiskId, Event};
 
-/// See the file.
+/// Checks that a majority of voters has each committed batch.
 #[derive(Debug, Default)]
 pub struct MajorityReachedHighWatermark {
     stored: HashMap<DiskId, BTreeMap<u64, BatchId>>,
@@ -55,7 +54,9 @@ impl Invariant for MajorityReachedHighWatermark {
             Event::Appended { disk, batch, voters: Some(voters), .. }
                 if !voters.iter().any(|voters| self.has_majority(voters, batch)) =>
             {
-                return Err(format!("{disk:?} commits {batch:?}, which {voters:?} do not have"));
+                return Err(format!(
+                    "{disk:?} committed {batch:?}, which is not on a majority of {voters:?}"
+                ));
             }
             _ => {}
         }

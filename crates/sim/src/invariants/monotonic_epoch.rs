@@ -1,7 +1,7 @@
-//! MonotonicEpoch: the epoch of a replica never goes back.
+//! MonotonicEpoch: a replica's epoch never decreases.
 //!
-//! While a process runs, no epoch that it sees is below one that it saw; on disk, none is below
-//! one that was stored. A process that crashed before its epoch was stored may see it again.
+//! Neither the epochs that a running process sees nor the epochs that it persists ever decrease. A process that crashed
+//! before persisting an epoch may see that epoch again.
 //!
 //! Source: Kafka's `RaftEventSimulationTest.MonotonicEpoch`; Ongaro, dissertation, section 3.3.
 
@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use super::Invariant;
 use crate::event::{DiskId, Event};
 
-/// See the file.
+/// Checks that a replica's epoch never decreases.
 #[derive(Debug, Default)]
 pub struct MonotonicEpoch {
     seen: HashMap<DiskId, u32>,
@@ -34,7 +34,9 @@ impl Invariant for MonotonicEpoch {
             _ => return Ok(()),
         };
         match before.filter(|before| before > epoch) {
-            Some(before) => Err(format!("{disk:?} went from epoch {before} to {epoch}")),
+            Some(before) => {
+                Err(format!("the epoch of {disk:?} decreased from {before} to {epoch}"))
+            }
             None => Ok(()),
         }
     }

@@ -1,8 +1,8 @@
-//! MonotonicHighWatermark: the high watermark never goes back.
+//! MonotonicHighWatermark: the high watermark never decreases.
 //!
-//! On one replica it only grows while its process runs, without gaps; and a leader never begins to
-//! serve below what an earlier leader served. After a crash a replica's metadata log may be
-//! shorter, because it is not synced for every batch.
+//! On each replica it only increases, without gaps, while the process runs, and a new leader never starts below an
+//! offset that an earlier leader served. After a crash a replica's metadata log may be shorter, because it is not
+//! synced after every batch.
 //!
 //! Source: Kafka's `RaftEventSimulationTest.MonotonicHighWatermark`; KIP-595.
 
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use super::Invariant;
 use crate::event::{DiskId, Event};
 
-/// See the file.
+/// Checks that the quorum's high watermark never decreases.
 #[derive(Debug, Default)]
 pub struct MonotonicHighWatermark {
     ends: HashMap<DiskId, u64>,
@@ -31,14 +31,16 @@ impl Invariant for MonotonicHighWatermark {
             Event::Installed { disk, end, .. } => {
                 let before = self.ends.insert(*disk, *end).unwrap_or(0);
                 if before > *end {
-                    return Err(format!("{disk:?} went back from {before} to a snapshot at {end}"));
+                    return Err(format!(
+                        "{disk:?} installed a snapshot at {end}, below its log end offset {before}"
+                    ));
                 }
             }
             Event::Appended { disk, batch, voters, .. } => {
                 let before = self.ends.insert(*disk, batch.end).unwrap_or(0);
                 if before != batch.base {
                     return Err(format!(
-                        "{disk:?} appends {batch:?} to a log that ends at {before}"
+                        "{disk:?} appended {batch:?} to a log that ends at {before}"
                     ));
                 }
                 if voters.is_some() {
@@ -47,7 +49,10 @@ impl Invariant for MonotonicHighWatermark {
             }
             Event::BecameLeader { disk, epoch, end } if *end < self.served => {
                 let served = self.served;
-                return Err(format!("{disk:?} leads {epoch} from {end}, {served} was served"));
+                return Err(format!(
+                    "{disk:?} became leader in epoch {epoch} at offset {end}, but an earlier leader served up \
+                     to {served}"
+                ));
             }
             _ => {}
         }

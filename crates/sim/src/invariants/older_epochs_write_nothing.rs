@@ -1,21 +1,21 @@
-//! OlderEpochsWriteNothing: once a coordinator has answered that a producer continues in an epoch, no request of an
-//! older epoch is written any more, neither to an aborted transaction nor to the next one.
+//! OlderEpochsWriteNothing: once a coordinator has confirmed a producer's epoch, no request with an older epoch is
+//! written, either to the aborted transaction or to the next one.
 //!
-//! All records of older epochs lie below the high watermark of that moment, because the markers that end their
+//! All records of older epochs are below the high watermark of that moment, because the markers that end their
 //! transaction are committed before the producer gets the next epoch.
 //!
-//! Source: KIP-98 (zombies), KIP-890 (requests that are late).
+//! Source: KIP-98 (zombie fencing), KIP-890 (late requests).
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that a fenced producer epoch writes no more records.
 #[derive(Debug, Default)]
 pub struct OlderEpochsWriteNothing {
     committed: BTreeMap<Partition, u64>,
-    /// High watermarks when a producer got an epoch.
+    /// The high watermarks at the time each producer epoch was confirmed.
     fences: BTreeMap<(u64, u16), BTreeMap<Partition, u64>>,
 }
 
@@ -43,8 +43,8 @@ impl Invariant for OlderEpochsWriteNothing {
                     let Some(((_, epoch), fence)) = newer.next() else { continue };
                     if fence.get(partition).copied().unwrap_or_default() <= base {
                         return Err(format!(
-                            "{node} has {base} of {partition:?} by producer {producer} in epoch {}, \
-                             written after epoch {epoch} began",
+                            "broker {node} has a batch at offset {base} of {partition:?} from producer \
+                             {producer} with epoch {}, written after epoch {epoch} began",
                             batch.epoch
                         ));
                     }

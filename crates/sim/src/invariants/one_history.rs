@@ -1,7 +1,6 @@
-//! OneHistory: a committed batch stays at its offset for ever, on every replica and for every reader, until it is
-//! deleted on request.
+//! OneHistory: a committed batch stays at its offset, on every replica and for every reader, until a client deletes it.
 //!
-//! Source: Jepsen's `inconsistent-offsets`; the meaning of the high watermark.
+//! Source: Jepsen's `inconsistent-offsets`; the definition of the high watermark.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +8,15 @@ use super::Invariant;
 use super::logs::Logs;
 use crate::event::{BatchId, BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that a committed batch never changes.
 #[derive(Debug, Default)]
 pub struct OneHistory {
     logs: Logs,
     committed: BTreeMap<Partition, Vec<BatchId>>,
-    /// Offset up to which clients have asked to delete records. A follower may have had other records there.
+    /// The offset below which clients have requested the deletion of records. A follower may have had different records
+    /// there.
     deleted: BTreeMap<Partition, u64>,
-    /// Offset up to which each replica was compared.
+    /// The offset up to which each replica has been compared.
     compared: BTreeMap<(u32, Partition), u64>,
 }
 
@@ -34,7 +34,7 @@ impl OneHistory {
         let found = committed.binary_search_by_key(&batch.base, |known| known.base);
         match found.ok().and_then(|at| committed.get(at)) {
             Some(known) if known == batch => Ok(()),
-            known => Err(format!("{partition:?} holds {batch:?}, and held {known:?}")),
+            known => Err(format!("{partition:?} has {batch:?} where {known:?} was committed")),
         }
     }
 }
@@ -61,13 +61,14 @@ impl Invariant for OneHistory {
                 let news = log.batches[first..].iter().take_while(|batch| batch.end <= *to);
                 let news: Vec<BatchId> = news.copied().collect();
                 for batch in &news {
-                    self.compare(partition, batch).map_err(|what| format!("{what} (at {node})"))?;
+                    self.compare(partition, batch)
+                        .map_err(|what| format!("{what} (on broker {node})"))?;
                 }
             }
             BrokerEvent::Read(batches) => {
                 for batch in batches {
                     self.compare(partition, batch)
-                        .map_err(|what| format!("{what} (read at {node})"))?;
+                        .map_err(|what| format!("{what} (read from broker {node})"))?;
                 }
             }
             _ => {}
@@ -93,7 +94,7 @@ mod tests {
         assert_eq!(with(&[written(2, 1), committed(2)]), None);
         assert!(with(&[replica(2, BrokerEvent::Read(vec![batch(0, 2, 3)]))]).is_some());
         assert!(with(&[replica(2, BrokerEvent::Read(vec![batch(1, 2, 1)]))]).is_some());
-        // Batches that were not committed may be lost.
+        // Uncommitted batches may be lost.
         assert_eq!(check(&[written(1, 1), written(2, 2), committed(2)]), None);
     }
 }

@@ -1,20 +1,20 @@
-//! OneLeaderAnEpoch: at most one process leads a partition in an epoch, and it is the broker that
-//! metadata name.
+//! OneLeaderAnEpoch: at most one process leads a partition in each epoch, and it runs on the broker that the metadata
+//! names as leader.
 //!
-//! A process, not a broker: a restarted one may have lost records in a power cut that other replicas still have, in the
-//! same epoch.
+//! The unit is the process, not the broker: after a power loss, a restarted broker may have lost records of that epoch
+//! that other replicas still have.
 //!
-//! Source: KIP-320; Kafka's broker, which follows metadata once it has seen its own registration.
+//! Source: KIP-320; Kafka's broker, which applies metadata only once it has seen its own registration.
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that at most one process leads a partition in each epoch.
 #[derive(Debug, Default)]
 pub struct OneLeaderAnEpoch {
-    /// Counts the times that each replica was opened.
+    /// How many times each replica has been opened.
     lives: BTreeMap<(u32, Partition), u32>,
     leaders: BTreeMap<(Partition, u32), (u32, u32)>,
 }
@@ -34,8 +34,11 @@ impl Invariant for OneLeaderAnEpoch {
                 let leader = *self.leaders.entry((*partition, *epoch)).or_insert(own);
                 if leader != own {
                     let (other, _) = leader;
-                    let what = format!("{node} leads {partition:?} in epoch {epoch}");
-                    return Err(format!("{what}, which an earlier process of {other} led"));
+                    let what =
+                        format!("broker {node} became leader of {partition:?} in epoch {epoch}");
+                    return Err(format!(
+                        "{what}, but an earlier process of broker {other} already led that epoch"
+                    ));
                 }
             }
             _ => {}

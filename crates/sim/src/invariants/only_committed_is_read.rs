@@ -1,7 +1,7 @@
-//! OnlyCommittedIsRead: a consumer of committed transactions reads nothing of a transaction that its client did not ask
-//! to commit.
+//! OnlyCommittedIsRead: a `read_committed` consumer reads no records of a transaction whose client never requested a
+//! commit.
 //!
-//! If the client asked for a commit and got no answer, both outcomes are right.
+//! If the client requested a commit and got no response, either outcome is valid.
 //!
 //! Source: `isolation.level`; Jepsen's G1a (aborted read) and precommitted read.
 
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::event::{BrokerEvent, Event};
 
-/// See the file.
+/// Checks that `read_committed` consumers see no uncommitted transactions.
 #[derive(Debug, Default)]
 pub struct OnlyCommittedIsRead {
     asked: BTreeSet<u64>,
@@ -35,7 +35,8 @@ impl Invariant for OnlyCommittedIsRead {
                 let mut read = read.flat_map(|batch| &batch.copied);
                 if let Some(copied) = read.find(|copied| !self.asked.contains(&copied.attempt)) {
                     return Err(format!(
-                        "{node} gives {copied:?} of {partition:?}, which no client has committed"
+                        "broker {node} returned {copied:?} from {partition:?}, but no client committed that \
+                         transaction"
                     ));
                 }
             }

@@ -1,5 +1,5 @@
-//! OnlyDeletedIsGone: no log starts later than clients have asked for, whatever the clocks say, and within a process
-//! the start never goes back.
+//! OnlyDeletedIsGone: no log start offset exceeds the offset that clients requested, regardless of clock skew, and
+//! within a process the log start offset never decreases.
 //!
 //! Source: DeleteRecords (KIP-107); Kafka's `UnifiedLog.maybeIncrementLogStartOffset`.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks that records are deleted only on request.
 #[derive(Debug, Default)]
 pub struct OnlyDeletedIsGone {
     asked: BTreeMap<Partition, u64>,
@@ -28,7 +28,7 @@ impl Invariant for OnlyDeletedIsGone {
                 *asked = (*asked).max(*before);
                 return Ok(());
             }
-            // The log start is only stored from time to time, so a new process may begin with an older one.
+            // The log start offset is checkpointed only periodically, so a new process may begin with an older one.
             BrokerEvent::Opened { start, .. } | BrokerEvent::Cut { start, .. } => {
                 self.starts.insert((*node, *partition), *start);
                 *start
@@ -38,12 +38,15 @@ impl Invariant for OnlyDeletedIsGone {
         };
         let before = self.starts.insert((*node, *partition), start).unwrap_or_default();
         if start < before {
-            return Err(format!("{node} took the start of {partition:?} back to {start}"));
+            return Err(format!(
+                "broker {node} moved the log start offset of {partition:?} back to {start}"
+            ));
         }
         let asked = self.asked.get(partition).copied().unwrap_or_default();
         if asked < start {
             return Err(format!(
-                "{partition:?} starts at {start} on {node}, only {asked} was asked for"
+                "{partition:?} has log start offset {start} on broker {node}, but deletion was requested only \
+                 up to {asked}"
             ));
         }
         Ok(())

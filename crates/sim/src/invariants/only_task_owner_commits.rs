@@ -1,7 +1,7 @@
 //! OnlyTaskOwnerCommits: while a member of a streams group owns a task as active, no other member commits an offset of
 //! the task's input partition.
 //!
-//! Members of the simulation commit for every task that they run, also after they have stalled past their session.
+//! Simulated members commit for every task that they run, even after stalling past their session timeout.
 //! `task_owners.rs` defines ownership.
 //!
 //! Source: KIP-1071 and KIP-848, fencing of offset commits by member epoch.
@@ -11,7 +11,7 @@ use super::task_owners::TaskOwners;
 use crate::event::Event;
 use crate::group_event::StreamsEvent;
 
-/// See the file.
+/// Checks that only a task's active owner commits its offsets.
 #[derive(Debug, Default)]
 pub struct OnlyTaskOwnerCommits {
     owners: TaskOwners,
@@ -28,7 +28,9 @@ impl Invariant for OnlyTaskOwnerCommits {
             return Ok(());
         };
         match self.owners.other_active_owner(task, member) {
-            Some(owner) => Err(format!("{member} commits for {task:?} while {owner} owns it")),
+            Some(owner) => {
+                Err(format!("{member} committed an offset for {task:?} while {owner} owns it"))
+            }
             None => Ok(()),
         }
     }

@@ -1,8 +1,7 @@
-//! PartitionEpochsGrow: no change of a partition takes its epochs back.
+//! PartitionEpochsGrow: no partition change decreases the partition's epochs.
 //!
-//! On one replica of the log, from batch to batch: neither the leader epoch nor the partition
-//! epoch of a partition goes back, and the partition epoch grows whenever the leader epoch does.
-//! A restarted process reads earlier changes again.
+//! From batch to batch on each replica of the metadata log, neither the leader epoch nor the partition epoch decreases,
+//! and the partition epoch increases whenever the leader epoch does. A restarted process replays earlier changes.
 //!
 //! Source: Kafka's `PartitionRegistration.merge`; KIP-841.
 
@@ -13,7 +12,7 @@ use ottla_types::Uuid;
 use super::Invariant;
 use crate::event::{DiskId, Event, Said};
 
-/// See the file.
+/// Checks that leader epochs and partition epochs never decrease.
 #[derive(Debug, Default)]
 pub struct PartitionEpochsGrow {
     seen: HashMap<DiskId, HashMap<(Uuid, u32), [u32; 2]>>,
@@ -26,7 +25,7 @@ impl Invariant for PartitionEpochsGrow {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let (disk, topic, partition, epochs) = match event {
-            // Changes that it had seen may be lost with unsynced batches.
+            // Changes that the previous process saw may have been lost with its unsynced batches.
             Event::Started { disk, .. } => {
                 self.seen.remove(disk);
                 return Ok(());
@@ -41,7 +40,9 @@ impl Invariant for PartitionEpochsGrow {
         let ([leader, own], [new_leader, new_own]) = (before, *epochs);
         let grew = leader <= new_leader && own <= new_own;
         if !grew || (leader < new_leader && own == new_own) {
-            return Err(format!("{topic}-{partition} went from epochs {before:?} to {epochs:?}"));
+            return Err(format!(
+                "the leader and partition epochs of {topic}-{partition} changed from {before:?} to {epochs:?}"
+            ));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use super::task_owners::TaskOwners;
 use crate::event::Event;
 use crate::group_event::TaskOwner;
 
-/// See the file.
+/// Checks that a process owns each task at most once.
 #[derive(Debug, Default)]
 pub struct ProcessOwnsTaskOnce {
     owners: TaskOwners,

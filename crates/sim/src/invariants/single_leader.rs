@@ -1,17 +1,15 @@
-//! SingleLeader: at most one leader for each epoch.
+//! SingleLeader: each epoch has at most one leader.
 //!
-//! Nor does one leader lead an epoch twice: a process that crashed while leading stands for
-//! election in a new epoch.
+//! The same node does not lead an epoch twice either: a leader that crashed must win an election in a new epoch.
 //!
-//! Source: Ongaro, dissertation, section 3.2 (election safety); Kafka's
-//! `RaftEventSimulationTest.SingleLeader`.
+//! Source: Ongaro, dissertation, section 3.2 (election safety); Kafka's `RaftEventSimulationTest.SingleLeader`.
 
 use std::collections::HashMap;
 
 use super::Invariant;
 use crate::event::{DiskId, Event};
 
-/// See the file.
+/// Checks that each quorum epoch has at most one leader.
 #[derive(Debug, Default)]
 pub struct SingleLeader {
     leaders: HashMap<u32, DiskId>,
@@ -25,7 +23,7 @@ impl Invariant for SingleLeader {
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Event::BecameLeader { disk, epoch, .. } = event else { return Ok(()) };
         match self.leaders.insert(*epoch, *disk) {
-            Some(other) => Err(format!("epoch {epoch} is led by {other:?} and then by {disk:?}")),
+            Some(other) => Err(format!("epoch {epoch} was led by {other:?} and then by {disk:?}")),
             None => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
-//! SnapshotAtLogStart: a log that does not start at 0 starts at or below a snapshot's end.
+//! SnapshotAtLogStart: a non-zero log start offset is at or below the end offset of a snapshot.
 //!
-//! Otherwise the records before its start would be lost. This holds when a process starts, when the start of a log is
-//! deleted, and when a snapshot is installed.
+//! Otherwise the records before the log start would be lost. This is checked when a process starts, when a log prefix
+//! is deleted, and when a snapshot is installed.
 //!
 //! Source: Kafka's `RaftEventSimulationTest.SnapshotAtLogStart`; KIP-630.
 
@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use super::Invariant;
 use crate::event::{DiskId, Event};
 
-/// See the file.
+/// Checks that a snapshot covers every deleted log prefix.
 #[derive(Debug, Default)]
 pub struct SnapshotAtLogStart {
     snapshots: HashMap<DiskId, u64>,
@@ -40,7 +40,9 @@ impl Invariant for SnapshotAtLogStart {
         if *start <= covered {
             return Ok(());
         }
-        Err(format!("the log of {disk:?} starts at {start}, its snapshot ends at {covered}"))
+        Err(format!(
+            "the log of {disk:?} starts at {start}, but its latest snapshot ends at {covered}"
+        ))
     }
 }
 
@@ -61,7 +63,7 @@ mod tests {
         let taken = Event::SnapshotTaken { disk: disk(1), end: 5 };
         let cut = |start| Event::LogCut { disk: disk(1), start };
         assert!(check(&[started(0, None), taken.clone(), cut(6)]).is_some());
-        // A snapshot that did not survive the crash does not count.
+        // A snapshot that did not survive the crash covers nothing.
         assert!(check(&[started(0, None), taken.clone(), started(3, None)]).is_some());
         assert_eq!(check(&[started(0, None), taken, cut(5), started(5, Some(5))]), None);
     }

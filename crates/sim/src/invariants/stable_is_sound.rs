@@ -1,14 +1,14 @@
-//! StableIsSound: the last stable offset of a replica never exceeds its high watermark, and goes back only if the high
+//! StableIsSound: a replica's last stable offset never exceeds its high watermark, and decreases only if the high
 //! watermark does.
 //!
-//! Source: KIP-98. A replica that was opened again or cut may know less than before.
+//! Source: KIP-98. Both offsets may be lower after a replica is reopened or truncated.
 
 use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// See the file.
+/// Checks each replica's last stable offset against its high watermark.
 #[derive(Debug, Default)]
 pub struct StableIsSound {
     /// The last stable offset and the high watermark of each replica at the last read.
@@ -32,8 +32,8 @@ impl Invariant for StableIsSound {
                 let goes_back = *stable < before && committed <= *high_watermark;
                 if high_watermark < stable || goes_back {
                     return Err(format!(
-                        "{node} has {partition:?} stable up to {stable} of {high_watermark}, \
-                         it was {before} of {committed}"
+                        "broker {node} has last stable offset {stable} and high watermark {high_watermark} for \
+                         {partition:?}; they were {before} and {committed}"
                     ));
                 }
                 self.known.insert(replica, (*stable, *high_watermark));

@@ -1,9 +1,9 @@
-//! StartOffsetSkipsNothing: from its first value on, the share-partition start offset passes only finished records, on
-//! every leader.
+//! StartOffsetSkipsNothing: after its initial value, the share-partition start offset advances only past finished
+//! records, on every leader.
 //!
 //! A record is finished when a member has accepted or rejected it, when it has reached the delivery count limit, or
 //! when a client has deleted it from the log. If the group has a dead-letter topic, a record that is rejected or has
-//! reached the limit is finished only once that topic has it, and no other record may be written there.
+//! reached the limit is finished only once it is written to that topic, and no other record may be written there.
 //!
 //! Source: KIP-932, share-partition start offset and log retention; KIP-1191.
 
@@ -26,7 +26,7 @@ struct Progress {
     failed: BTreeSet<u64>,
 }
 
-/// See the file.
+/// Checks that the share-partition start offset skips no unfinished record.
 #[derive(Debug)]
 pub struct StartOffsetSkipsNothing {
     rules: Rules,
@@ -35,7 +35,7 @@ pub struct StartOffsetSkipsNothing {
 }
 
 impl StartOffsetSkipsNothing {
-    /// For groups with these settings.
+    /// Creates the invariant for groups with these settings.
     pub fn new(rules: Rules) -> Self {
         Self { rules, share_partitions: BTreeMap::new(), deleted_before: BTreeMap::new() }
     }
@@ -48,8 +48,12 @@ impl StartOffsetSkipsNothing {
             ShareEvent::DeadLettered(offsets) => {
                 progress.finished.extend(each(offsets));
                 let wrong = each(offsets).find(|offset| !progress.failed.contains(offset));
-                let error =
-                    |offset| Err(format!("{offset} of {key} is dead-lettered without cause"));
+                let error = |offset| {
+                    Err(format!(
+                        "offset {offset} of {key} was dead-lettered, but was not rejected and did not reach the \
+                         delivery count limit"
+                    ))
+                };
                 return wrong.map_or(Ok(()), error);
             }
             _ => return Ok(()),
@@ -76,7 +80,9 @@ impl StartOffsetSkipsNothing {
                 };
                 let mut passed = checked.max(deleted.copied().unwrap_or_default())..*start;
                 if let Some(offset) = passed.find(|offset| !is_finished(offset)) {
-                    return Err(format!("{key} starts at {start}, but {offset} is not finished"));
+                    return Err(format!(
+                        "the start offset of {key} is {start}, but offset {offset} is not finished"
+                    ));
                 }
             }
             _ => {}

@@ -1,10 +1,11 @@
-//! Which member of the streams group owns which task, for the invariants that need it.
+//! Tracks which member of the streams group owns which task, for the invariants that need it.
 //!
 //! A member owns a task from the response that assigns it until the member has revoked it and sends its next heartbeat,
-//! or until a coordinator removes the member. A removed member may go on running its tasks; its commits are rejected.
+//! or until a coordinator removes the member. A removed member may keep running its tasks, but its commits are
+//! rejected.
 //!
-//! Assignments by a deposed coordinator are ignored. One that has nothing to write responds from its old state
-//! until it learns of its successor.
+//! Assignments by a deposed coordinator are ignored: as long as it has nothing to write, it responds from its stale
+//! state until it learns of its successor.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +17,13 @@ use crate::group_event::{StreamsEvent, TaskOwner};
 
 #[derive(Debug, Default)]
 pub(super) struct TaskOwners {
-    /// Each member, with the number of its last heartbeat.
+    /// Each member, with the request id of its last heartbeat.
     members: BTreeMap<MemberId, (TaskOwner, u64)>,
     coordinator_epoch: LeaderEpoch,
 }
 
 impl TaskOwners {
-    /// Applies an event; returns the member that it assigns tasks to, if any.
+    /// Applies an event; returns the member that the event assigns tasks to, if any.
     pub(super) fn apply(&mut self, event: &Event) -> Option<TaskOwner> {
         let Event::Streams(event) = event else { return None };
         match event {
@@ -35,7 +36,7 @@ impl TaskOwners {
             }
             StreamsEvent::Assigned { member, request, tasks, coordinator_epoch } => {
                 let (owner, last_request) = self.members.get_mut(member)?;
-                // The member does not read the response to an earlier heartbeat.
+                // The member ignores responses to earlier heartbeats.
                 if request == last_request && self.coordinator_epoch <= *coordinator_epoch {
                     owner.tasks.extend(tasks.iter().cloned());
                     return Some(owner.clone());

@@ -1,5 +1,5 @@
-//! UncleanIsOutOfSync: a broker that returns after an unclean stop is neither in sync nor eligible, because it may have
-//! lost records that it had not synced.
+//! UncleanIsOutOfSync: a broker that returns after an unclean shutdown is in neither the ISR nor the ELR, because it
+//! may have lost unsynced records.
 //!
 //! Source: KIP-966; Kafka's `ClusterControlManager.registerBroker`.
 
@@ -12,7 +12,7 @@ use ottla_types::NodeId;
 use super::Invariant;
 use crate::event::{Event, Partition};
 
-/// See the file.
+/// Checks that an unclean shutdown removes a broker from every ISR and ELR.
 #[derive(Debug, Default)]
 pub struct UncleanIsOutOfSync {
     states: BTreeMap<Partition, Arc<PartitionState>>,
@@ -35,7 +35,8 @@ impl Invariant for UncleanIsOutOfSync {
                 if let Some((partition, state)) = self.states.iter().find(|(_, s)| counts(s)) {
                     let (isr, elr) = (&state.isr, &state.elr);
                     return Err(format!(
-                        "{node} comes back uncleanly and counts in {partition:?}: {isr:?}, {elr:?}"
+                        "broker {node} registered after an unclean shutdown, but {partition:?} has ISR {isr:?} \
+                         and ELR {elr:?}"
                     ));
                 }
             }

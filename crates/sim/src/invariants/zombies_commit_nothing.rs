@@ -1,8 +1,8 @@
-//! ZombiesCommitNothing: once a member has committed an offset of a partition, the member that had the partition before
-//! commits none.
+//! ZombiesCommitNothing: once a member has committed an offset of a partition, the partition's previous owner commits
+//! no more offsets for it.
 //!
-//! Members of the simulation commit only for partitions that they believe to have. A partition goes to another member
-//! in a later epoch, so commits of different members have growing epochs.
+//! Simulated members commit only for partitions that they believe they own. A partition moves to another member only in
+//! a later epoch, so commits by different members have increasing epochs.
 //!
 //! Source: KIP-848 (fencing by member epoch); Jepsen's zombie consumers.
 
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::event::{BrokerEvent, Event};
 
-/// See the file.
+/// Checks that a partition's previous owner cannot commit offsets.
 #[derive(Debug, Default)]
 pub struct ZombiesCommitNothing {
     /// The member that committed last for each partition, and its epoch.
@@ -30,7 +30,8 @@ impl Invariant for ZombiesCommitNothing {
         };
         match self.last.insert(*of, (*client, *epoch)) {
             Some((other, since)) if other != *client && *epoch <= since => Err(format!(
-                "{client} commits for partition {of} in epoch {epoch}, {other} did in {since}"
+                "client {client} committed for partition {of} in epoch {epoch}, after client {other} did in \
+                 epoch {since}"
             )),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Brokers above the quorum: partitions, producers and consumers while everything goes wrong.
+//! Brokers on top of the quorum: partitions, producers and consumers under all kinds of faults.
 
 use ottla_sim::cluster_plan;
 use ottla_testkit::{cases, seed};
@@ -18,14 +18,14 @@ fn clusters_keep_what_they_promise_for_twenty_hours() {
     }
 }
 
-// Each of these seeds has found a fault.
+// Each of these seeds has exposed a bug.
 #[test]
 fn clusters_that_failed_once() {
-    // 12: a follower reported records to its next leader that it had not synced. 3219: a follower kept uncommitted
-    // records, below offsets that its leader had deleted. 9481: a leader lost power and the others crashed at once,
-    // which is more than `ottla.durability=os` survives. 9786: a node stopped in order, but without the sync that
-    // should have written where an epoch begins. 13433: a partition came back to a node that had been down when the
-    // partition moved away, and had crashed before.
+    // 12: a follower reported unsynced records to its next leader. 3219: a follower kept uncommitted records below
+    // offsets that its leader had deleted. 9481: a leader lost power and the other nodes crashed right afterwards,
+    // which is more than `ottla.durability=os` tolerates. 9786: a clean shutdown skipped the sync that should have
+    // written an epoch's start offset. 13433: a partition was reassigned back to a node that had crashed and had been
+    // down when the partition was reassigned away.
     for seed in [12, 3219, 9481, 9786, 13433] {
         run_plan(seed, CHAOS_MS, cluster_plan(seed));
     }

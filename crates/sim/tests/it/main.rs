@@ -1,5 +1,5 @@
-//! The simulated cluster: seeds, determinism, and the places where raft and Kafka differ.
-#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+//! Simulation tests: random seeds, determinism, and scenarios in which Raft and Kafka differ.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod cluster;
 mod groups;

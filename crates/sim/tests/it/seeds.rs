@@ -1,4 +1,4 @@
-//! Random runs: everything that can go wrong, and the invariants after each step.
+//! Randomized runs with all kinds of faults; the invariants are checked after each step.
 
 use ottla_sim::{
     Plan, World, adoption_plan, cluster_plan, controller_plan, group_plan, plan, run_seed,
@@ -77,12 +77,12 @@ fn the_same_seed_is_the_same_run() {
     }
 }
 
-// Each of these seeds has found a fault.
+// Each of these seeds has exposed a bug.
 #[test]
 fn seeds_that_failed_once() {
-    // 9: a snapshot was named and answered again and again, without end. 94: an election while a snapshot was
-    // installed. 417: two snapshots beyond the log. 6: a log that its snapshot had emptied looked like that of another
-    // implementation.
+    // 9: a snapshot offer and its response repeated endlessly. 94: an election happened during a snapshot installation.
+    // 417: there were two snapshots beyond the log end. 6: a log that its snapshot had emptied was mistaken for another
+    // implementation's.
     for seed in [3, 6, 9, 94, 105, 247, 417, 671] {
         run(seed, 60_000);
     }

@@ -1,4 +1,4 @@
-//! Transactions in a cluster while everything goes wrong.
+//! Transactions in a cluster under all kinds of faults.
 
 use ottla_sim::transaction_plan;
 use ottla_testkit::{cases, seed};
@@ -7,11 +7,11 @@ use crate::seeds::run_plan;
 
 const CHAOS_MS: u64 = 600_000;
 
-// Each of these seeds has found a fault.
+// Each of these seeds has exposed a bug.
 #[test]
 fn seeds_that_failed_once() {
-    // 30119: segments came back in part while they were being deleted. 51272: a coordinator that did not know of its
-    // replacement returned the position of a copy from before the last transaction.
+    // 30119: some segments reappeared while they were being deleted. 51272: a deposed coordinator returned a copier's
+    // position from before the last transaction.
     for seed in [30_119, 51_272] {
         run_plan(seed, CHAOS_MS, transaction_plan(seed));
     }

@@ -1,4 +1,4 @@
-//! Scenarios in which raft and Kafka differ; the invariants are checked in all of them.
+//! Scenarios in which Raft and Kafka differ; the invariants are checked in all of them.
 
 use ottla_quorum::{Voter, VoterChange};
 use ottla_sim::{Chain, Detail, Plan, Violation, Voters, Weather, World};
@@ -28,7 +28,7 @@ fn dynamic() -> World {
     cluster(3, Voters::Dynamic { spares: 2 })
 }
 
-// Runs until a node serves as the leader, and returns it.
+// Runs until there is an active leader, and returns it.
 fn led(world: &mut World) -> usize {
     for _ in 0..100 {
         world.run(100, None).unwrap();
@@ -67,14 +67,17 @@ fn a_leader_that_hears_no_follower_steps_down_and_its_offsets_are_used_again() -
     let old = led(&mut world);
     let nodes = world.len();
     world.network().isolate(old, nodes);
-    // It still proposes for a while, but nothing of that is acknowledged.
+    // The old leader keeps proposing for a while, but none of its proposals is acknowledged.
     world.run(6_000, None)?;
     let new = led(&mut world);
     assert_ne!(old, new);
     assert!(progress(&mut world, 2_000) > 0);
     world.network().mend();
     world.run(3_000, None)?;
-    assert!(world.log_end(old) + 50 > world.log_end(new), "the old leader follows");
+    assert!(
+        world.log_end(old) + 50 > world.log_end(new),
+        "the old leader must catch up as a follower"
+    );
     Ok(())
 }
 
@@ -101,7 +104,7 @@ fn nobody_waits_for_a_leader_whose_process_has_ended() -> Result {
     let mut world = cluster(3, Voters::Static);
     let old = led(&mut world);
     world.run(2_000, None)?;
-    // A false report that a running leader has ended changes nothing.
+    // A false report that a running leader has exited has no effect.
     world.tell_of_end(old)?;
     world.run(1_000, None)?;
     assert_eq!(world.leader(), Some(old));
@@ -113,7 +116,7 @@ fn nobody_waits_for_a_leader_whose_process_has_ended() -> Result {
     Ok(())
 }
 
-/// All voters learn of an end at the same moment, and of five voters the last three must agree.
+/// All voters learn of the leader's exit at the same moment, and the last three of five voters must all agree.
 #[test]
 fn who_hears_of_an_end_at_once_does_not_stand_at_once() -> Result {
     let mut late = 0;
@@ -123,14 +126,14 @@ fn who_hears_of_an_end_at_once_does_not_stand_at_once() -> Result {
             let old = led(&mut world);
             world.run(1_000, None)?;
             world.crash(old);
-            // Its last messages arrive first.
+            // Let the leader's last messages arrive first.
             world.run(10, None)?;
             world.tell_of_end(old)?;
             world.run(400, None)?;
             late += usize::from(world.leader().is_none());
         }
     }
-    assert!(late < 5, "{late} of 200 elections took another round");
+    assert!(late < 5, "{late} of 200 elections needed a second round");
     Ok(())
 }
 
@@ -148,7 +151,7 @@ fn a_vote_outlives_a_crash() -> Result {
     }
     let text = world.trace.text();
     let answers: Vec<_> = text.lines().filter(|line| line.contains("type 6 term 99 ")).collect();
-    let granted: Vec<_> = answers.iter().map(|line| !line.ends_with(" no")).collect();
+    let granted: Vec<_> = answers.iter().map(|line| !line.ends_with(" rejected")).collect();
     assert_eq!(granted, [true, false, true], "{answers:?}");
     Ok(())
 }
@@ -159,7 +162,7 @@ fn a_node_that_is_far_behind_reads_a_snapshot() -> Result {
     let leader = led(&mut world);
     let away = others(&world, leader)[0];
     world.crash(away);
-    // Far more than what is kept for peers that lag.
+    // Write far more than the leader retains for lagging peers.
     world.run(20_000, None)?;
     world.start_node(away)?;
     world.run(10_000, None)?;
@@ -175,7 +178,7 @@ fn voters_of_the_bootstrap_checkpoint_come_into_the_log() -> Result {
     let mut world = dynamic();
     let leader = led(&mut world);
     assert_eq!(names(&world, leader), [1, 2, 3]);
-    // Spares know the voters only from the log, and get the log only as learners.
+    // Spare nodes learn the voter set only from the log, which they receive only once they are learners.
     assert!(names(&world, 3).is_empty());
     Ok(())
 }
@@ -191,10 +194,10 @@ fn a_joiner_catches_up_first_and_never_counts_itself_alone() -> Result {
     for node in 0..4 {
         assert_eq!(names(&world, node), [1, 2, 3, 4], "node {}", node + 1);
     }
-    // Four voters need three: the joiner counts.
+    // A majority of four voters is three, so the new voter is needed.
     world.crash(leader);
     assert!(progress(&mut world, 10_000) > 0);
-    // Alone, it has no majority.
+    // The new voter alone is no majority.
     for node in (0..3).filter(|node| *node != leader) {
         world.crash(node);
     }
@@ -213,7 +216,7 @@ fn a_controller_without_a_vote_follows_the_leader_once_it_has_greeted() -> Resul
     world.run(2_000, None)?;
     assert!(world.log_end(3) + 50 > world.log_end(leader));
     assert_eq!(names(&world, 3), [1, 2, 3]);
-    // The next leader does not know of it, until it is greeted too.
+    // The next leader does not know the observer until it also receives a handshake.
     world.crash(leader);
     let next = led(&mut world);
     world.run(5_000, None)?;
@@ -244,7 +247,7 @@ fn a_joiner_that_is_cut_off_does_not_change_the_quorum() -> Result {
     let joiner = world.key(3);
     world.crash(3);
     assert!(world.change_voters(VoterChange::Add(Voter::new(joiner, Vec::new())))?);
-    // One change at a time.
+    // Only one voter change may be in progress.
     let second = world.key(4);
     assert!(!world.change_voters(VoterChange::Add(Voter::new(second, Vec::new())))?);
     world.run(65_000, None)?;
@@ -267,7 +270,7 @@ fn a_leader_that_is_removed_steps_down_once_that_is_committed() -> Result {
     let new = led(&mut world);
     assert_ne!(new, old);
     assert!(!names(&world, new).contains(&key.node.0));
-    // The removed node does not disturb the others.
+    // The removed node does not disrupt the others.
     assert!(progress(&mut world, 10_000) > 0);
     assert_eq!(world.leader(), Some(new));
     Ok(())
@@ -280,8 +283,8 @@ fn an_empty_disk_never_outvotes_data() -> Result {
     world.run(2_000, None)?;
     let others = others(&world, leader);
     let (behind, wiped) = (others[0], others[1]);
-    // One voter misses what the other two acknowledge. Then one of these two loses its disk, and the other is down. The
-    // remaining nodes are a majority by their ids, but not by their disks.
+    // One voter misses records that the other two acknowledge. Then one of those two loses its disk, and the other is
+    // down. The remaining nodes are a majority by node id, but not by directory id.
     world.crash(behind);
     world.run(2_000, None)?;
     let lost = world.key(wiped);
@@ -291,7 +294,7 @@ fn an_empty_disk_never_outvotes_data() -> Result {
     world.start_node(behind)?;
     assert_eq!(progress(&mut world, 15_000), 0);
     assert_eq!(world.leader(), None);
-    // With the data back there is a majority, and the lost disk is replaced: remove, then add.
+    // Once the old leader is back there is a majority, and the lost disk is replaced: remove the voter, then add it.
     world.start_node(leader)?;
     led(&mut world);
     assert!(world.change_voters(VoterChange::Remove(lost))?);

@@ -1,9 +1,9 @@
-//! The short form of the storage simulation.
+//! A short run of the storage simulation.
 
 use ottla_storage_sim::{Counts, run_seed};
 use ottla_testkit::{Replay, cases, seed};
 
-/// What the default seeds must exercise; otherwise they would pass whatever the storage code does.
+/// Events that the default seeds must exercise; otherwise they would pass regardless of what the storage code does.
 const EXERCISED: [&str; 25] = [
     "batches rejected by a shortage",
     "bytes restored from journals",
@@ -52,7 +52,7 @@ fn random_operations_and_faults_violate_no_invariant() {
 #[test]
 fn a_seed_reproduces_its_run() {
     let reports: Vec<_> = (1..=8).map(run_seed).collect();
-    // Another thread has other hash keys and addresses.
+    // Another thread has different hash keys and addresses.
     let again = std::thread::spawn(|| (1..=8).map(run_seed).collect::<Vec<_>>());
     assert_eq!(Some(&reports), again.join().ok().as_ref());
     assert!(reports.windows(2).all(|pair| pair[0].digest != pair[1].digest));

@@ -1,11 +1,11 @@
-//! The functions of RFC 2744 in the system's library of Kerberos, found when they are first needed.
+//! Bindings to the GSS-API functions (RFC 2744) of the system's Kerberos library, which is loaded on first use.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::OnceLock;
 
-/// A status, and other numbers that the interface calls `OM_uint32`.
+/// `OM_uint32`: status codes, flags and other integers.
 pub(super) type Number = u32;
-/// Something that only the library looks into.
+/// An opaque pointer owned by the library.
 pub(super) type Handle = *mut c_void;
 
 /// `gss_buffer_desc`.
@@ -29,7 +29,7 @@ pub(super) struct OidSet {
     pub(super) elements: *mut Oid,
 }
 
-/// `gss_key_value_element_desc`, an extension of MIT's library.
+/// `gss_key_value_element_desc`, an MIT Kerberos extension.
 #[repr(C)]
 pub(super) struct KeyValue {
     pub(super) key: *const c_char,
@@ -45,7 +45,7 @@ pub(super) struct KeyValues {
 
 macro_rules! functions {
     ($($name:ident: $symbol:literal ($($argument:ty),* $(,)?);)*) => {
-        /// The functions that are used here, by their names without `gss_`.
+        /// The functions that Ottla uses, named without the `gss_` prefix.
         pub(super) struct Functions {
             $(pub(super) $name: unsafe extern "C" fn(*mut Number, $($argument),*) -> Number,)*
         }
@@ -55,8 +55,8 @@ macro_rules! functions {
                 Ok(Self {
                     $($name: {
                         let found = symbol(library, $symbol)?;
-                        // SAFETY: the symbol is the function of this name, and its types here are those of gssapi.h
-                        // and gssapi_ext.h. A function's address and a pointer have the same size.
+                        // SAFETY: the symbol is the function with this name, and the signature matches gssapi.h and
+                        // gssapi_ext.h. Function pointers and data pointers have the same size.
                         unsafe {
                             std::mem::transmute::<
                                 Handle,
@@ -95,7 +95,7 @@ functions! {
     display_status: c"gss_display_status" (Number, c_int, *mut Oid, *mut Number, *mut Buffer);
 }
 
-/// The library's functions, or why there are none.
+/// The library's functions, or the reason why loading failed.
 pub(super) fn functions() -> Result<&'static Functions, &'static str> {
     static FOUND: OnceLock<Result<Functions, String>> = OnceLock::new();
     FOUND.get_or_init(|| open().and_then(Functions::find)).as_ref().map_err(String::as_str)
@@ -103,36 +103,36 @@ pub(super) fn functions() -> Result<&'static Functions, &'static str> {
 
 #[cfg(target_os = "linux")]
 fn open() -> Result<Handle, String> {
-    // SAFETY: the name ends with a zero byte. The library's own initialisation runs, as in every program that is linked
-    // to it, and it is never closed.
+    // SAFETY: the name is NUL-terminated. The library's initialization runs as in any program linked against it, and
+    // the library is never closed.
     let library = unsafe { libc::dlopen(c"libgssapi_krb5.so.2".as_ptr(), libc::RTLD_NOW) };
     if library.is_null() { Err(last_error()) } else { Ok(library) }
 }
 
 #[cfg(target_os = "linux")]
 fn symbol(library: Handle, name: &CStr) -> Result<Handle, String> {
-    // SAFETY: the library is open, and the name ends with a zero byte.
+    // SAFETY: the library is open, and the name is NUL-terminated.
     let found = unsafe { libc::dlsym(library, name.as_ptr()) };
     if found.is_null() { Err(last_error()) } else { Ok(found) }
 }
 
 #[cfg(target_os = "linux")]
 fn last_error() -> String {
-    // SAFETY: the text belongs to this thread, and stays until it calls one of these functions again.
+    // SAFETY: the message is thread-local, and stays valid until this thread's next `dl*` call.
     let text = unsafe { libc::dlerror() };
     if text.is_null() {
-        return "the library cannot be opened".to_owned();
+        return "failed to open the library".to_owned();
     }
-    // SAFETY: it is not null, and ends with a zero byte.
+    // SAFETY: the pointer is not null, and the string is NUL-terminated.
     unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
 }
 
 #[cfg(not(target_os = "linux"))]
 fn open() -> Result<Handle, String> {
-    Err("this build can use Kerberos on Linux only".to_owned())
+    Err("this build supports Kerberos only on Linux".to_owned())
 }
 
 #[cfg(not(target_os = "linux"))]
 fn symbol(_: Handle, name: &CStr) -> Result<Handle, String> {
-    Err(format!("{name:?} is missing"))
+    Err(format!("symbol {name:?} not found"))
 }

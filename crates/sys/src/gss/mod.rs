@@ -1,11 +1,8 @@
-//! Kerberos by the system's own library (GSS-API, RFC 2744), which is loaded when it is first needed.
+//! Kerberos through the system's GSS-API library (RFC 2744), which is loaded on first use.
 //!
-//! Calls may read files, and those of a client ask a key distribution centre over the network: they block.
+//! Calls block: they may read files, and client-side calls contact the key distribution center (KDC) over the network.
 
-#![allow(
-    unsafe_code,
-    reason = "the library is written in C; each call has its argument in this folder"
-)]
+#![allow(unsafe_code, reason = "FFI to a C library; each call has a SAFETY comment")]
 
 mod library;
 
@@ -16,17 +13,17 @@ use std::ptr::{null, null_mut};
 
 use library::{Buffer, Functions, Handle, KeyValue, KeyValues, Number, Oid, OidSet};
 
-/// Why Kerberos does not do what it should.
+/// A Kerberos failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GssError {
-    /// The library is not on this machine.
+    /// The Kerberos library could not be loaded.
     Unavailable(String),
-    /// The library refuses.
+    /// A library call failed.
     Refused {
-        /// What it should do.
+        /// The operation that failed.
         doing: &'static str,
-        /// What it says.
+        /// The library's error message.
         reason: String,
     },
 }
@@ -36,24 +33,25 @@ impl fmt::Display for GssError {
         match self {
             Self::Unavailable(reason) => write!(
                 f,
-                "the library of Kerberos cannot be loaded ({reason}): install libgssapi-krb5-2 (Debian) or krb5-libs (Red Hat)"
+                "failed to load the Kerberos library ({reason}): install libgssapi-krb5-2 (Debian) or krb5-libs \
+                 (Red Hat)"
             ),
-            Self::Refused { doing, reason } => write!(f, "Kerberos cannot {doing}: {reason}"),
+            Self::Refused { doing, reason } => write!(f, "Kerberos failed to {doing}: {reason}"),
         }
     }
 }
 
 impl std::error::Error for GssError {}
 
-/// Keys or a ticket, with which one side proves who it is.
+/// The keys or ticket with which one side authenticates.
 #[derive(Debug)]
 pub struct GssCredential {
     raw: Handle,
     user: String,
 }
 
-// SAFETY: the library locks what credentials share, so several threads may use one at a time or together. Here they are
-// only read after they are made.
+// SAFETY: the library locks the state that credentials share, so a credential may be used from any thread, also
+// concurrently. This module only reads a credential after creating it.
 unsafe impl Send for GssCredential {}
 // SAFETY: as above.
 unsafe impl Sync for GssCredential {}
@@ -61,28 +59,29 @@ unsafe impl Sync for GssCredential {}
 /// Where a client's ticket comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum GssSource<'a> {
-    /// A file with keys, with which a ticket is fetched.
+    /// A keytab file, whose keys are used to obtain a ticket.
     Keytab(&'a Path),
-    /// A cache of tickets, as `kinit` fills it; `None`: the usual one.
+    /// A ticket cache, as filled by `kinit`; `None` is the default cache.
     Cache(Option<&'a str>),
 }
 
 impl GssCredential {
-    /// Of a server, such as `kafka/host.example.com@REALM`; without a keytab its usual place is taken.
+    /// Acquires the credential of a server principal such as `kafka/host.example.com@REALM`. Uses the default keytab if
+    /// none is given.
     ///
     /// # Errors
-    /// There is no library, or no key for this name.
+    /// The library is missing, or the keytab has no key for this principal.
     pub fn server(principal: &str, keytab: Option<&Path>) -> Result<Self, GssError> {
         const ACCEPT: c_int = 2;
         let keytab = keytab.map(|path| format!("FILE:{}", path.display()));
         let store: Vec<_> = keytab.iter().map(|keytab| ("keytab", keytab.as_str())).collect();
-        Self::acquire(Some(principal), ACCEPT, &store, "read the keys of this node")
+        Self::acquire(Some(principal), ACCEPT, &store, "read this node's keytab")
     }
 
-    /// Of a client; without a principal the first one of the source is taken.
+    /// Acquires a client credential. Uses the source's first principal if none is given.
     ///
     /// # Errors
-    /// There is no library, no ticket and no key, or the key distribution centre refuses.
+    /// The library is missing, there is neither a ticket nor a key, or the KDC rejects the request.
     pub fn client(principal: Option<&str>, source: GssSource<'_>) -> Result<Self, GssError> {
         const INITIATE: c_int = 1;
         let mut store = Vec::new();
@@ -90,15 +89,15 @@ impl GssCredential {
         match source {
             GssSource::Keytab(path) => {
                 keytab = format!("FILE:{}", path.display());
-                // Its own cache for each user and file: a cache has the tickets of one user, and the usual one those of a
-                // person.
+                // Use a separate cache per principal and keytab: a cache holds one principal's tickets, and the default
+                // cache belongs to the logged-in user.
                 cache = format!("MEMORY:{}:{}", principal.unwrap_or_default(), path.display());
                 store.extend([("client_keytab", keytab.as_str()), ("ccache", cache.as_str())]);
             }
             GssSource::Cache(Some(cache)) => store.push(("ccache", cache)),
             GssSource::Cache(None) => {}
         }
-        Self::acquire(principal, INITIATE, &store, "get a ticket")
+        Self::acquire(principal, INITIATE, &store, "obtain a ticket")
     }
 
     fn acquire(
@@ -124,8 +123,8 @@ impl GssCredential {
         let mut wanted = OidSet { count: 1, elements: &raw mut mechanism };
         let (mut raw, mut minor) = (null_mut(), 0);
         let name = name.as_ref().map_or(null_mut(), |name| name.raw);
-        // SAFETY: every pointer is null where the interface allows it, or points to a value of this function, which
-        // lives until the call returns. The library copies what it keeps.
+        // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
+        // The library copies whatever it retains.
         let status = unsafe {
             (library.0.acquire_cred_from)(
                 &raw mut minor,
@@ -145,7 +144,7 @@ impl GssCredential {
         Ok(credential)
     }
 
-    /// Whose credential it is, with its realm.
+    /// The credential's principal name, including the realm.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -155,30 +154,30 @@ impl Drop for GssCredential {
     fn drop(&mut self) {
         if let Ok(library) = Library::get() {
             let mut minor = 0;
-            // SAFETY: it was made by the library, and is not used again.
+            // SAFETY: the library created the handle, and it is not used again.
             unsafe { (library.0.release_cred)(&raw mut minor, &raw mut self.raw) };
         }
     }
 }
 
-/// One side of a conversation in which both prove who they are.
+/// One side of a GSS-API security context, in which both sides authenticate each other.
 #[derive(Debug)]
 pub struct GssContext {
     raw: Handle,
-    /// Who the other side is: a client, once it has proved that.
+    /// The client's principal name, once it has authenticated.
     peer: Option<String>,
 }
 
-// SAFETY: the library allows a context in any thread, as long as one uses it at a time; every call here that changes it
-// takes `&mut self`, and there is no `Sync`.
+// SAFETY: the library allows a context to be used from any thread, but only by one at a time. Every method that changes
+// it takes `&mut self`, and the type is not `Sync`.
 unsafe impl Send for GssContext {}
 
-/// What follows from a message of the other side.
+/// The result of processing a token from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GssStep {
-    /// What to send; empty if there is nothing to say.
+    /// The token to send to the peer; empty if there is none.
     pub message: Vec<u8>,
-    /// Whether both sides are known now.
+    /// Whether the context is now established.
     pub is_done: bool,
 }
 
@@ -189,15 +188,15 @@ impl Default for GssContext {
 }
 
 impl GssContext {
-    /// Before the first message.
+    /// Creates a context that has not processed a token yet.
     pub const fn new() -> Self {
         Self { raw: null_mut(), peer: None }
     }
 
-    /// Takes a message of a client.
+    /// Processes a token from a client.
     ///
     /// # Errors
-    /// The client does not prove who it is.
+    /// The client failed authentication.
     pub fn accept(
         &mut self,
         credential: &GssCredential,
@@ -206,7 +205,7 @@ impl GssContext {
         let library = Library::get()?;
         let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
         let (mut client, mut minor) = (Name { raw: null_mut() }, 0);
-        // SAFETY: as in `acquire`; the context is null or one that the library has made, and the message is only read.
+        // SAFETY: as in `acquire`; the context is null or was created by the library, and the message is only read.
         let status = unsafe {
             (library.0.accept_sec_context)(
                 &raw mut minor,
@@ -231,17 +230,18 @@ impl GssContext {
         Ok(GssStep { message, is_done })
     }
 
-    /// Makes a client's next message for a service such as `kafka@host`; the first one follows an empty message.
+    /// Produces the client's next token for a service such as `kafka@host`. Pass an empty message to get the first
+    /// token.
     ///
     /// # Errors
-    /// There is no ticket for the service, or the service does not prove who it is.
+    /// No ticket for the service could be obtained, or the service failed authentication.
     pub fn initiate(
         &mut self,
         credential: &GssCredential,
         service: &str,
         message: &[u8],
     ) -> Result<GssStep, GssError> {
-        /// Both sides prove who they are; messages are numbered and cannot be changed.
+        /// Mutual authentication, replay detection, sequence checking and integrity.
         const FLAGS: Number = 2 | 4 | 8 | 32;
         let library = Library::get()?;
         let name = library.name(service, SERVICE_NAME)?;
@@ -266,25 +266,25 @@ impl GssContext {
             )
         };
         let message = library.take(output);
-        library.check(status, minor, "get a ticket for the service")?;
+        library.check(status, minor, "obtain a service ticket")?;
         Ok(GssStep { message, is_done: status & CONTINUE == 0 })
     }
 
-    /// Name of the client with its realm, such as `ada@EXAMPLE.COM`, once it is known.
+    /// The client's principal name including the realm, such as `ada@EXAMPLE.COM`, once it has authenticated.
     pub fn peer(&self) -> Option<&str> {
         self.peer.as_deref()
     }
 
-    /// Protects a message against changes.
+    /// Wraps a message with integrity protection.
     ///
     /// # Errors
-    /// The other side is not known yet.
+    /// The context is not established yet.
     pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.established()?;
         let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
         let mut minor = 0;
-        // SAFETY: the context is one that the library has made; the rest as in `accept`.
+        // SAFETY: the library created the context; otherwise as in `accept`.
         let status = unsafe {
             (library.0.wrap)(
                 &raw mut minor,
@@ -297,13 +297,13 @@ impl GssContext {
             )
         };
         let message = library.take(output);
-        library.check(status, minor, "protect a message").map(|()| message)
+        library.check(status, minor, "wrap a message").map(|()| message)
     }
 
-    /// Checks a protected message.
+    /// Verifies and unwraps an integrity-protected message.
     ///
     /// # Errors
-    /// It is not one that the other side made for this conversation.
+    /// The message was not wrapped by the peer for this context.
     pub fn unwrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.established()?;
@@ -321,14 +321,14 @@ impl GssContext {
             )
         };
         let message = library.take(output);
-        library.check(status, minor, "read a protected message").map(|()| message)
+        library.check(status, minor, "unwrap a message").map(|()| message)
     }
 
-    /// The library would follow a null pointer otherwise, or at least say something less clear.
+    /// Rejects a null context, which the library would dereference or report with a less clear error.
     fn established(&self) -> Result<(), GssError> {
         if self.raw.is_null() {
-            let reason = "the two sides have not spoken yet".to_owned();
-            return Err(GssError::Refused { doing: "protect messages", reason });
+            let reason = "the security context is not established".to_owned();
+            return Err(GssError::Refused { doing: "wrap or unwrap a message", reason });
         }
         Ok(())
     }
@@ -338,7 +338,7 @@ impl Drop for GssContext {
     fn drop(&mut self) {
         if let Some(library) = Library::get().ok().filter(|_| !self.raw.is_null()) {
             let mut minor = 0;
-            // SAFETY: it was made by the library, and is not used again.
+            // SAFETY: the library created the handle, and it is not used again.
             unsafe {
                 (library.0.delete_sec_context)(&raw mut minor, &raw mut self.raw, null_mut())
             };
@@ -346,10 +346,10 @@ impl Drop for GssContext {
     }
 }
 
-/// The realm that names without one belong to, by the system's settings.
+/// The default realm from the system's Kerberos configuration.
 ///
 /// # Errors
-/// There is no library, or no such setting.
+/// The library is missing, or no default realm is configured.
 pub fn gss_default_realm() -> Result<String, GssError> {
     let library = Library::get()?;
     let name = library.name("ottla", KERBEROS_NAME)?;
@@ -357,20 +357,20 @@ pub fn gss_default_realm() -> Result<String, GssError> {
     Ok(text.rsplit_once('@').map(|(_, realm)| realm.to_owned()).unwrap_or_default())
 }
 
-/// Of a time: no limit.
+/// `GSS_C_INDEFINITE`: an unlimited lifetime.
 const FOREVER: Number = Number::MAX;
-/// Of a status: another message is needed.
+/// `GSS_S_CONTINUE_NEEDED`: the status bit that requests another token.
 const CONTINUE: Number = 1;
-/// Of a status: the part that has errors, and not only hints.
+/// The status bits that indicate errors rather than supplementary information.
 const ERRORS: Number = 0xffff_0000;
 /// 1.2.840.113554.1.2.2
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
-/// 1.2.840.113554.1.2.2.1: a name as Kerberos writes it.
+/// 1.2.840.113554.1.2.2.1: a Kerberos principal name.
 const KERBEROS_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
 /// 1.2.840.113554.1.2.1.4: `service@host`.
 const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
-/// The library only reads them.
+/// The library only reads the bytes, despite the mutable pointer.
 fn oid(bytes: &'static [u8]) -> Oid {
     let length = Number::try_from(bytes.len()).unwrap_or(0);
     Oid { length, elements: bytes.as_ptr().cast::<c_void>().cast_mut() }
@@ -378,21 +378,21 @@ fn oid(bytes: &'static [u8]) -> Oid {
 
 fn text(text: &str) -> Result<CString, GssError> {
     CString::new(text).map_err(|_| GssError::Refused {
-        doing: "read its settings",
-        reason: "there is a zero byte in a path".to_owned(),
+        doing: "read its configuration",
+        reason: "a path contains a NUL byte".to_owned(),
     })
 }
 
 impl Buffer {
     const EMPTY: Self = Self { length: 0, value: null_mut() };
 
-    /// For calls that only read it.
+    /// Borrows `bytes` for calls that only read the buffer.
     fn over(bytes: &[u8]) -> Self {
         Self { length: bytes.len(), value: bytes.as_ptr().cast::<c_void>().cast_mut() }
     }
 }
 
-/// A name that the library has made.
+/// A name handle created by the library.
 struct Name {
     raw: Handle,
 }
@@ -401,7 +401,7 @@ impl Drop for Name {
     fn drop(&mut self) {
         if let Some(library) = Library::get().ok().filter(|_| !self.raw.is_null()) {
             let mut minor = 0;
-            // SAFETY: it was made by the library, and is not used again.
+            // SAFETY: the library created the handle, and it is not used again.
             unsafe { (library.0.release_name)(&raw mut minor, &raw mut self.raw) };
         }
     }
@@ -419,18 +419,18 @@ impl Library {
     fn name(self, text: &str, kind: &'static [u8]) -> Result<Name, GssError> {
         let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
         let (mut input, mut kind) = (Buffer::over(text.as_bytes()), oid(kind));
-        // SAFETY: the text and the kind are read, and live until the call returns.
+        // SAFETY: the name and its type are only read, and outlive the call.
         let status = unsafe {
             (self.0.import_name)(&raw mut minor, &raw mut input, &raw mut kind, &raw mut name.raw)
         };
-        self.check(status, minor, "read a name").map(|()| name)
+        self.check(status, minor, "parse a principal name").map(|()| name)
     }
 
-    /// The name as Kerberos writes it, with its realm.
+    /// Formats a name as a Kerberos principal, including the realm.
     fn text_of(self, name: &Name) -> Result<String, GssError> {
         let (mut full, mut minor) = (Name { raw: null_mut() }, 0);
         let mut mechanism = oid(KERBEROS);
-        // SAFETY: the name is one that the library has made, the rest lives until the calls return.
+        // SAFETY: the library created the name, and the other arguments outlive the calls.
         let status = unsafe {
             (self.0.canonicalize_name)(
                 &raw mut minor,
@@ -439,19 +439,19 @@ impl Library {
                 &raw mut full.raw,
             )
         };
-        self.check(status, minor, "read a name")?;
+        self.check(status, minor, "canonicalize a principal name")?;
         let mut output = Buffer::EMPTY;
         // SAFETY: as above.
         let status =
             unsafe { (self.0.display_name)(&raw mut minor, full.raw, &raw mut output, null_mut()) };
         let text = self.take(output);
-        self.check(status, minor, "write a name")?;
+        self.check(status, minor, "format a principal name")?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     fn owner(self, credential: &GssCredential) -> Result<String, GssError> {
         let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
-        // SAFETY: the credential is one that the library has made; what is not asked for is null.
+        // SAFETY: the library created the credential; unused outputs are null.
         let status = unsafe {
             (self.0.inquire_cred)(
                 &raw mut minor,
@@ -462,20 +462,20 @@ impl Library {
                 null_mut(),
             )
         };
-        self.check(status, minor, "read whose ticket it is")?;
+        self.check(status, minor, "read the credential's principal")?;
         self.text_of(&name)
     }
 
-    /// Copies what the library has written, and gives its memory back.
+    /// Copies a buffer that the library allocated, and releases it.
     fn take(self, mut buffer: Buffer) -> Vec<u8> {
         if buffer.value.is_null() {
             return Vec::new();
         }
-        // SAFETY: the library has written so many bytes there, which stay until they are released below.
+        // SAFETY: the library wrote `length` bytes there, which stay valid until they are released below.
         let bytes = unsafe { std::slice::from_raw_parts(buffer.value.cast::<u8>(), buffer.length) };
         let bytes = bytes.to_vec();
         let mut minor = 0;
-        // SAFETY: it was made by the library, and is not used again.
+        // SAFETY: the library allocated the buffer, and it is not used again.
         unsafe { (self.0.release_buffer)(&raw mut minor, &raw mut buffer) };
         bytes
     }
@@ -491,14 +491,14 @@ impl Library {
         Err(GssError::Refused { doing, reason })
     }
 
-    /// The text of a status; the first line, which is the cause.
+    /// The first message for a status code, which names the cause.
     fn status(self, status: Number, kind: c_int) -> Option<String> {
         if status == 0 {
             return None;
         }
         let (mut more, mut minor, mut output) = (0, 0, Buffer::EMPTY);
         let mut mechanism = oid(KERBEROS);
-        // SAFETY: all arguments live until the call returns.
+        // SAFETY: all arguments outlive the call.
         let shown = unsafe {
             (self.0.display_status)(
                 &raw mut minor,
@@ -518,7 +518,7 @@ impl Library {
 mod tests {
     use super::*;
 
-    /// Runs with and without the library; tests of the broker have a real key distribution centre.
+    /// Passes with or without the library; the broker's tests use a real KDC.
     #[test]
     fn a_missing_keytab_is_an_error_with_its_cause() {
         let keytab = std::env::temp_dir().join("ottla-no-such.keytab");
@@ -526,7 +526,7 @@ mod tests {
         match &error {
             GssError::Unavailable(_) => assert!(error.to_string().contains("install"), "{error}"),
             GssError::Refused { doing, reason } => {
-                assert_eq!(*doing, "read the keys of this node");
+                assert_eq!(*doing, "read this node's keytab");
                 assert!(!reason.is_empty(), "{error}");
             }
         }

@@ -1,8 +1,8 @@
 //! Locks, threads and clocks that a deterministic simulation can take over.
 //!
-//! Without the feature `simulation` these are `parking_lot`'s locks and the standard library's threads and clocks. With
-//! it, a thread that has installed a `Scheduler` runs all threads that are spawned from it one at a time, on a virtual
-//! clock; other threads behave as without the feature.
+//! Without the `simulation` feature, these are `parking_lot`'s locks and the standard library's threads and clocks.
+//! With it, a thread that has installed a `Scheduler` runs all threads spawned from it one at a time, on a virtual
+//! clock; other threads are unaffected.
 
 #[cfg(feature = "simulation")]
 mod scheduler;
@@ -21,12 +21,12 @@ pub use scheduler::{Scheduler, install};
 pub struct Mutex<T>(parking_lot::Mutex<T>);
 
 impl<T> Mutex<T> {
-    /// An unlocked mutex.
+    /// Creates an unlocked mutex.
     pub const fn new(value: T) -> Self {
         Self(parking_lot::Mutex::new(value))
     }
 
-    /// Waits for the lock.
+    /// Blocks until the lock is acquired.
     #[inline]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         #[cfg(feature = "simulation")]
@@ -37,18 +37,18 @@ impl<T> Mutex<T> {
         self.0.lock()
     }
 
-    /// The value.
+    /// Consumes the mutex and returns its value.
     pub fn into_inner(self) -> T {
         self.0.into_inner()
     }
 }
 
-/// A condition variable for a [`Mutex`]. A waiting thread may wake without a notification.
+/// A condition variable for a [`Mutex`]. Spurious wakeups are possible.
 #[derive(Debug, Default)]
 pub struct Condvar(parking_lot::Condvar);
 
 impl Condvar {
-    /// Releases the lock until a notification comes.
+    /// Releases the lock and blocks until notified.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         #[cfg(feature = "simulation")]
         if let Some(scheduler) = installed() {
@@ -58,7 +58,7 @@ impl Condvar {
         self.0.wait(guard);
     }
 
-    /// As [`Condvar::wait`], for `timeout` at most; returns whether that has passed.
+    /// Like [`Condvar::wait`], with a timeout; returns whether the wait timed out.
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) -> bool {
         #[cfg(feature = "simulation")]
         if let Some(scheduler) = installed() {
@@ -91,7 +91,7 @@ impl Condvar {
     }
 }
 
-/// A thread that was spawned.
+/// A handle to a spawned thread.
 #[derive(Debug)]
 pub struct Thread(Handle);
 
@@ -103,10 +103,10 @@ enum Handle {
 }
 
 impl Thread {
-    /// Starts a thread with this name.
+    /// Spawns a thread with this name.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// The operating system failed to create the thread.
     pub fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<Self> {
         #[cfg(feature = "simulation")]
         if let Some(scheduler) = installed() {
@@ -115,7 +115,7 @@ impl Thread {
         std::thread::Builder::new().name(name).spawn(work).map(|it| Self(Handle::System(it)))
     }
 
-    /// Whether the thread has ended.
+    /// Whether the thread has finished.
     pub fn is_finished(&self) -> bool {
         match &self.0 {
             Handle::System(thread) => thread.is_finished(),
@@ -124,7 +124,7 @@ impl Thread {
         }
     }
 
-    /// Waits for the end of the thread; returns false if it has panicked.
+    /// Waits for the thread to finish; returns false if it panicked.
     #[must_use = "a panic should be logged"]
     pub fn join(self) -> bool {
         match self.0 {
@@ -135,8 +135,8 @@ impl Thread {
     }
 }
 
-/// Runs `work` once for each item, on a thread of its own, while this thread runs `own`. `own` must complete all that
-/// is left: a thread that the system cannot start is left out, and a simulation starts none.
+/// Runs `work` for each item on a separate helper thread, while this thread runs `main_work`. `main_work` must complete
+/// any remaining work: a helper that fails to spawn is skipped, and a simulation spawns none.
 pub fn with_helpers<T: Send>(
     name: &str,
     items: impl Iterator<Item = T>,

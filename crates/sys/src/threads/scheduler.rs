@@ -1,4 +1,5 @@
-//! What a simulation must provide to run the threads of [`super`]. The scheduler itself is the simulation's.
+//! The interface that a simulation implements to run the threads of [`super`]. The simulation provides the scheduler
+//! itself.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,17 +9,17 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::MutexGuard;
 
-/// Runs simulated threads one at a time, on the system thread that has installed it.
+/// Runs simulated threads one at a time, on the OS thread that installed it.
 pub trait Scheduler {
     /// Adds a thread.
     fn spawn(&self, name: String, work: Box<dyn FnOnce() + Send>);
     /// May let other threads run.
     fn preempt(&self);
-    /// Suspends this thread until another one has run, because it waits for a lock that one holds.
+    /// Suspends this thread, which is waiting for a contended lock, until another thread has run.
     fn contend(&self);
-    /// Suspends this thread until [`Scheduler::wake`] names the key; returns whether the timeout came first.
+    /// Suspends this thread until [`Scheduler::wake`] is called with `key`; returns whether it timed out first.
     fn block(&self, key: usize, timeout: Option<Duration>) -> bool;
-    /// Resumes up to `most` threads that are blocked on a key.
+    /// Resumes up to `max_threads` threads that are blocked on `key`.
     fn wake(&self, key: usize, most: usize);
     /// The virtual monotonic clock.
     fn now(&self) -> Instant;
@@ -32,7 +33,7 @@ thread_local! {
     static INSTALLED: RefCell<Option<Rc<dyn Scheduler>>> = const { RefCell::new(None) };
 }
 
-/// Makes this system thread a simulation, or with `None` an ordinary thread again.
+/// Installs a scheduler on this OS thread, or removes it if `None`.
 pub fn install(scheduler: Option<Rc<dyn Scheduler>>) {
     INSTALLED.set(scheduler);
 }
@@ -62,7 +63,7 @@ pub(super) fn wait_on<T>(
     })
 }
 
-/// Set when a simulated thread has ended.
+/// A flag that is set when a simulated thread has finished.
 #[derive(Debug)]
 pub(super) struct Ended(Arc<AtomicBool>);
 
@@ -71,7 +72,7 @@ impl Ended {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Returns true: a panic ends the whole simulation.
+    /// Waits for the thread to finish. Always returns true, because a panic aborts the whole simulation.
     pub(super) fn wait(self) -> bool {
         while let Some(scheduler) = installed().filter(|_| !self.is_set()) {
             scheduler.block(Arc::as_ptr(&self.0).addr(), None);

@@ -11,18 +11,19 @@ use ottla_tls::ServerTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Handshakes that may be under way; a further one ends the oldest, so that idle connections cannot keep probes out.
+/// Maximum number of concurrent handshakes. A further one aborts the oldest, so that idle connections cannot lock out
+/// health probes.
 const HANDSHAKES_MAX: usize = 64;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes a listener of crate `net` usable for axum. Like the Kafka listeners it accepts both address families.
+/// Adapts a `net` crate listener for axum. Like the Kafka listeners, it accepts both IPv4 and IPv6.
 pub(super) struct Connections {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,
-    /// Connections whose handshake is not done.
+    /// TLS handshakes in progress.
     shaking: JoinSet<Option<(Stream, SocketAddr)>>,
-    /// Their tasks, oldest first.
+    /// The handshake tasks, oldest first.
     order: VecDeque<AbortHandle>,
 }
 
@@ -64,17 +65,17 @@ impl axum::serve::Listener for Connections {
                         match TlsStream::accept(stream, &tls, HANDSHAKE_MAX).await {
                             Ok(stream) => Some((Box::new(stream) as Stream, peer)),
                             Err(reason) => {
-                                tracing::info!(%peer, %reason, "TLS handshake of the HTTP listener failed");
+                                tracing::info!(%peer, %reason, "TLS handshake failed on the HTTP listener");
                                 None
                             }
                         }
                     });
                     self.order.push_back(task);
                 }
-                // Accepting fails if the connection is closed already or no file descriptor is free; an immediate retry
-                // would spin.
+                // Accept fails if the connection is already closed or no file descriptor is available; retrying
+                // immediately would spin.
                 (Err(error), _) => {
-                    tracing::debug!(%error, "cannot accept for the HTTP listener");
+                    tracing::debug!(%error, "failed to accept a connection on the HTTP listener");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Who may read the HTTP listener: clients with the password or the token of `ottla.http.*`.
+//! HTTP listener authentication, with the password or token configured in `ottla.http.*`.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use ottla_types::Secret;
 
 use super::HttpError;
 
-/// What clients must know.
+/// The credentials that clients must present.
 #[derive(Debug)]
 pub(super) struct Login {
     user: String,
@@ -23,7 +23,7 @@ pub(super) struct Login {
 }
 
 impl Login {
-    /// Reads the secrets; `None` if clients need none.
+    /// Loads the secrets; `None` if authentication is disabled.
     pub(super) fn read(config: &HttpConfig) -> Result<Option<Self>, HttpError> {
         let password = secret(config.password.as_ref(), "ottla.http.password.file")?;
         let token = secret(config.token.as_ref(), "ottla.http.token.file")?;
@@ -31,7 +31,7 @@ impl Login {
         Ok(config.has_login().then_some(Self { user, password, token }))
     }
 
-    /// Whether a request with this header `Authorization` is answered.
+    /// Whether this `Authorization` header value is valid.
     fn admits(&self, sent: &str) -> bool {
         let (scheme, sent) = sent.trim().split_once(' ').unwrap_or_default();
         let (user, sent, known) = match scheme.to_ascii_lowercase().as_str() {
@@ -44,12 +44,12 @@ impl Login {
             "bearer" => (self.user.clone(), Secret::from(sent.trim()), &self.token),
             _ => return false,
         };
-        // It takes the same time for each secret, known or not.
+        // The comparison takes the same time whether or not the user and secret are known.
         let known = known.as_ref().filter(|_| user == self.user);
         PlainMessage::new(&user, sent).check(known).is_ok()
     }
 
-    /// The schemes that a client may use, for the header `WWW-Authenticate`.
+    /// The supported schemes, for the `WWW-Authenticate` header.
     fn schemes(&self) -> String {
         let basic = self.password.as_ref().map(|_| "Basic realm=\"ottla\"");
         let bearer = self.token.as_ref().map(|_| "Bearer realm=\"ottla\"");
@@ -71,7 +71,7 @@ fn secret(source: Option<&SecretSource>, key: &'static str) -> Result<Option<Sec
     }
 }
 
-/// Answers a request only if it has the login.
+/// Middleware that rejects unauthenticated requests.
 pub(super) async fn check(
     State(login): State<Arc<Login>>,
     headers: HeaderMap,
@@ -83,7 +83,7 @@ pub(super) async fn check(
         return next.run(request).await;
     }
     let text =
-        "log in with the password or the token of ottla.http.* in the node's configuration\n";
+        "authenticate with the password or token set by ottla.http.* in the node's configuration\n";
     (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, login.schemes())], text).into_response()
 }
 

@@ -1,26 +1,26 @@
-//! Decodes the answer of a collector, by the specification of OTLP over HTTP.
+//! Decodes a collector's response according to the OTLP/HTTP specification.
 
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use ottla_metrics::collector_said;
 
-/// What to do with a part after the collector's answer.
+/// What to do with a part, given the collector's response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Accepted, perhaps only in part; the collector's message says why.
+    /// Accepted, possibly only partially; the collector's message explains why.
     Taken(Option<String>),
-    /// Send it again, after this time if the collector names one.
+    /// Retry, after the given delay if the collector specified one.
     Later(Option<Duration>, String),
-    /// Do not send it again.
+    /// Do not retry.
     Refused(String),
     /// Send smaller parts.
     TooLarge,
-    /// Send it uncompressed.
+    /// Send uncompressed parts.
     Plain,
 }
 
-/// Reads an answer. `now` is the time since 1970.
+/// Parses a response. `now` is the Unix time.
 pub(super) fn read(
     status: StatusCode,
     retry_after: Option<&str>,
@@ -57,10 +57,10 @@ fn pause(text: &str, now: Duration) -> Option<Duration> {
     Some(pause.min(PAUSE_MAX))
 }
 
-/// Longest pause, so that a wrong value does not stop the pushes for good.
+/// Maximum retry delay, so that a bad value cannot stop pushes indefinitely.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Parses a date into seconds since 1970.
+/// Parses an HTTP date into Unix seconds.
 fn http_date(text: &str) -> Option<u64> {
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let parts: Vec<&str> = text.split([' ', ':']).collect();
@@ -68,7 +68,7 @@ fn http_date(text: &str) -> Option<u64> {
     let number = |text: &str| text.parse::<u64>().ok();
     let month = MONTHS.find(month).filter(|at| at.is_multiple_of(3) && month.len() == 3)? / 3;
     let year = number(year).filter(|year| (1970..10_000).contains(year))?;
-    // Counted from March, a year has its leap day at the end.
+    // Start the year in March, so that the leap day is its last day.
     let (year, month) = if month < 2 { (year - 1, month + 10) } else { (year, month - 2) };
     let month = u64::try_from(month).ok()?;
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5;
@@ -76,7 +76,7 @@ fn http_date(text: &str) -> Option<u64> {
     Some(((days * 24 + number(hour)?) * 60 + number(minute)?) * 60 + number(second)?)
 }
 
-/// Days from the first of March of the year 0 to 1970, plus one because days of a month count from 1.
+/// Days from March 1 of year 0 to the Unix epoch, plus one because days of the month start at 1.
 const DAYS_BEFORE_1970: u64 = 719_469;
 
 #[cfg(test)]

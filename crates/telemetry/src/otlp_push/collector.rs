@@ -1,4 +1,4 @@
-//! A connection to a collector: sends parts, repeats them when asked to, and remembers what the collector accepts.
+//! A client for a collector: sends parts, retries them when asked to, and tracks which encodings the collector accepts.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,26 +13,26 @@ use tokio::time::Instant;
 use super::Part;
 use super::answer::{self, Answer};
 
-/// Time limit of a request.
+/// Request timeout.
 const LIMIT: Duration = Duration::from_secs(10);
-/// First pause before a part is sent again, if the collector names none; doubled each time.
+/// Initial retry backoff if the collector specifies no delay; doubles with each retry.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// Maximum number of bytes of an answer that are read.
+/// Maximum number of response bytes to read.
 const ANSWER_MAX: usize = 64 << 10;
 
 pub(super) struct Collector {
     client: Client<HttpConnector, Full<Bytes>>,
     uri: String,
     takes_gzip: bool,
-    /// No push before this time, because the collector has asked for a pause.
+    /// Earliest time for the next push, if the collector has requested a backoff.
     not_before: Instant,
 }
 
-/// How a push ended.
+/// The outcome of a push.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Taken,
-    /// The first error: why a part was refused, or why the collector is busy.
+    /// The first error: why a part was rejected, or why the collector is busy.
     Not(String),
     TooLarge,
 }
@@ -42,7 +42,7 @@ impl Outcome {
         match self {
             Self::Taken => None,
             Self::Not(why) => Some(why),
-            Self::TooLarge => Some("it takes smaller parts only"),
+            Self::TooLarge => Some("the request is too large for the collector"),
         }
     }
 }
@@ -61,7 +61,7 @@ impl Collector {
         self.not_before
     }
 
-    /// Sends all parts, even after a refused one; gives up when the next push is due.
+    /// Sends all parts, continuing after a rejected one. Stops retrying when the next push is due.
     pub(super) async fn push(&mut self, parts: Vec<Part>, due: Instant) -> Outcome {
         let mut outcome = Outcome::Taken;
         for part in parts {
@@ -75,9 +75,11 @@ impl Collector {
                     Answer::Plain if part.is_compressed => {
                         // Pushes are uncompressed from now on.
                         self.takes_gzip = false;
-                        return Outcome::Not("it takes nothing compressed".to_owned());
+                        return Outcome::Not("the collector does not accept gzip".to_owned());
                     }
-                    Answer::Plain => break Some("it takes no protobuf".to_owned()),
+                    Answer::Plain => {
+                        break Some("the collector does not accept protobuf".to_owned());
+                    }
                     Answer::Later(wait, why) => (wait, why),
                 };
                 let again = Instant::now() + wait.unwrap_or_else(|| with_jitter(pause));
@@ -120,12 +122,13 @@ impl Collector {
         match tokio::time::timeout(LIMIT, exchange).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(why)) => Answer::Later(None, why),
-            Err(_) => Answer::Later(None, "no answer".to_owned()),
+            Err(_) => Answer::Later(None, "the request timed out".to_owned()),
         }
     }
 }
 
-/// A random time between half of it and all of it, so that nodes whose pushes failed together do not retry together.
+/// A random duration between half the backoff and the full backoff, so that nodes whose pushes failed together do not
+/// retry together.
 fn with_jitter(pause: Duration) -> Duration {
     let [chance] = ottla_sys::random_bytes::<1>();
     pause / 2 + pause / 2 * u32::from(chance) / u32::from(u8::MAX)
@@ -138,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads a request, answers it, and returns the request.
+    /// Reads a request, responds to it, and returns the request.
     async fn answers(stream: &mut TcpStream, answer: &str) -> String {
         let mut read = Vec::new();
         while !read.ends_with(b"END") {

@@ -1,5 +1,6 @@
-//! Damaged stores: an error or other entries, but no panic, no key in any text, and no more memory than the input asks
-//! for. Checksums are made anew and encryption is taken off, so that they do not hide the parsers from the damage.
+//! Fuzzes the store parsers. A corrupt store may yield an error or different entries, but never a panic, a key in a
+//! message, or memory use out of proportion to the input. Checksums are recomputed and encryption is removed, so that
+//! the corruption reaches the parsers.
 
 use std::time::Duration;
 
@@ -17,13 +18,13 @@ static MEMORY: Memory = Memory;
 
 const PASSWORD: &str = "secret";
 const KEY_PASSWORD: &str = "key-secret";
-/// The password, and no key is opened, which takes thousands of hashes.
+/// The store password only: decrypting a key takes thousands of hashes.
 const TRUST: Passwords<'_> = Passwords { store: Some(PASSWORD), key: None, opens_keys: false };
 
-/// Runs a check with random numbers that can be repeated.
+/// Runs a check repeatedly with reproducible random numbers.
 fn with_random(test: &str, own: u64, check: impl Fn(&mut Random)) {
     let seed = seed(7);
-    let command = format!("OTTLA_SEED={seed} cargo test -p ottla-tls --lib damage::{test}");
+    let command = format!("OTTLA_SEED={seed} cargo test -p ottla-tls --lib corruption::{test}");
     let _replay = Replay::with(command);
     let mut random = Random::new(seed);
     for _ in 0..cases(own) {
@@ -31,7 +32,7 @@ fn with_random(test: &str, own: u64, check: impl Fn(&mut Random)) {
     }
 }
 
-/// Bytes with a few of them changed, removed or repeated, or the end cut off.
+/// Returns a copy with a few bytes changed, removed or repeated, or with the end truncated.
 fn damaged(whole: &[u8], random: &mut Random) -> Vec<u8> {
     let mut bytes = whole.to_vec();
     for _ in 0..=random.below(3) {
@@ -54,7 +55,7 @@ fn damaged(whole: &[u8], random: &mut Random) -> Vec<u8> {
     bytes
 }
 
-/// Does with a store what a node does at its start.
+/// Processes a parsed store as a node does at startup, and asserts that no message leaks a secret.
 fn load(found: Result<Vec<Entry>, Fault>, key: &[u8]) {
     let shown = format!("{found:?}");
     let mut texts = vec![shown];
@@ -70,7 +71,7 @@ fn load(found: Result<Vec<Entry>, Fault>, key: &[u8]) {
     let list = list.trim_matches(['[', ']']);
     for text in texts {
         let is_shown = text.contains(&digits) || text.contains(list) || text.contains(PASSWORD);
-        assert!(!is_shown, "a secret is shown: {text}");
+        assert!(!is_shown, "a message leaks a secret: {text}");
     }
 }
 
@@ -78,12 +79,12 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A piece of the broker's private key.
+/// A fragment of the broker's private key.
 fn secret(key: &[u8]) -> Vec<u8> {
     key[40..56].to_vec()
 }
 
-/// The broker's key and chain in DER, as the stores have them.
+/// The broker's key and chain in DER, as they appear in the test stores.
 fn broker() -> (Vec<u8>, Vec<Vec<u8>>) {
     let text = include_str!("../../tests/stores/server.pem");
     let all = |label| {
@@ -92,7 +93,7 @@ fn broker() -> (Vec<u8>, Vec<Vec<u8>>) {
     (all("PRIVATE KEY").remove(0), all("CERTIFICATE"))
 }
 
-/// A JKS store with the checksum of its content.
+/// Appends a valid checksum to the body of a JKS store.
 fn jks_of(mut body: Vec<u8>) -> Vec<u8> {
     let text: Vec<u8> = PASSWORD.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let sum = [&text, &b"Mighty Aphrodite"[..], &body].concat();
@@ -118,7 +119,7 @@ fn jks() {
     });
 }
 
-/// A PKCS12 store with these bags, without a checksum and encryption.
+/// Builds a PKCS12 store with these bags, without a MAC or encryption.
 fn pkcs12_of(bags: &[u8]) -> Vec<u8> {
     const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
     let data = |content: &[u8]| {
@@ -129,7 +130,7 @@ fn pkcs12_of(bags: &[u8]) -> Vec<u8> {
     encode(SEQUENCE, &[&encode(INTEGER, &[&[3]]), &data(&safe)])
 }
 
-/// A bag of PKCS12: 1 is a key, 3 a certificate. The id joins them.
+/// Builds a PKCS12 bag: kind 1 is a key, kind 3 a certificate. The id links a key to its certificate.
 fn bag(kind: u8, content: &[u8], id: &[u8]) -> Vec<u8> {
     const X509: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 22, 1];
     const KEY_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 21];
@@ -166,7 +167,7 @@ fn pkcs12() {
         load(binary(&pkcs12_of(&damaged(&bags, random)), with_keys), &key);
         load(binary(&damaged(&store, random), TRUST), &key);
     });
-    // Fewer, because the empty password is tried, which takes thousands of hashes.
+    // Fewer cases, because the empty password is tried, which takes thousands of hashes.
     with_random("pkcs12", 300, |random| {
         // Without a password the MAC is not verified.
         let passwords = Passwords { store: None, ..TRUST };
@@ -175,7 +176,7 @@ fn pkcs12() {
     });
 }
 
-/// Parameters of encryption, in which a small count of hashes stays small.
+/// Corrupts encrypted keys, keeping the iteration counts small.
 #[test]
 fn encryption() {
     let text = include_str!("../../tests/stores/server-aes.pem");
@@ -196,7 +197,7 @@ fn encryption() {
     });
 }
 
-/// Go leaves the NULL out of the identifier of the PBKDF2 function, and other programs have long salts.
+/// Go omits the NULL parameter from the PBKDF2 function identifier, and other programs use long salts.
 #[test]
 fn pbes2_parameters_may_vary() {
     use openssl::symm::{Cipher, encrypt};
@@ -232,7 +233,7 @@ fn pem() {
     });
 }
 
-/// Keys share their chain, so that many keys with a long certificate cost no more than their sum.
+/// Keys share their chain, so many keys with a long certificate use no more memory than their total size.
 #[test]
 fn memory_is_in_proportion_to_the_store() {
     let (key, chain) = broker();
@@ -260,7 +261,8 @@ fn trust_stores_open_with_their_password_alone() {
     });
 }
 
-/// A client sends any bytes as its certificate. What an authority has signed cannot be changed.
+/// A client can send any bytes as its certificate, but a certificate that a CA has signed must not be accepted once
+/// modified.
 #[test]
 fn no_damaged_certificate_is_trusted() {
     let now = UnixTime::since_unix_epoch(Duration::from_secs(1_798_761_600));

@@ -1,4 +1,4 @@
-//! Handshakes in memory.
+//! In-memory TLS handshakes.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use ottla_tls::{StoreType, TlsSettings, handshake_error_text};
 
 use crate::shared::stores;
 
-/// Settings that trust a PEM file.
+/// Adds a PEM trust store to the settings.
 pub(crate) fn trusting(mut settings: TlsSettings, name: &str) -> TlsSettings {
     settings.trust_store = Some(stores(name));
     settings.trust_store_type = StoreType::Pem;
     settings
 }
 
-/// The server's side after a handshake, or the first error.
+/// Runs a handshake; returns the server's connection or the first error.
 pub(crate) fn connect(
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,

@@ -1,11 +1,11 @@
-//! What the tests share: the stores in `tests/stores`.
+//! Shared test helpers for the stores in `tests/stores`.
 
 use std::path::PathBuf;
 
 use ottla_tls::{StoreType, TlsSettings};
 use ottla_types::WallTime;
 
-/// The first of January 2027.
+/// 1 January 2027.
 pub(crate) const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 
 /// The path of a store.
@@ -13,7 +13,7 @@ pub(crate) fn stores(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/stores").join(name)
 }
 
-/// Settings with a key store in PEM.
+/// Settings with a PEM key store.
 pub(crate) fn pem_keys(name: &str) -> TlsSettings {
     let mut settings = TlsSettings::default();
     settings.key_store = Some(stores(name));

@@ -11,7 +11,7 @@ use crate::records;
 use crate::transaction::Stage;
 
 impl TxnShard {
-    /// Writes the next state of a transactional id; no other change of it is allowed until that is
+    /// Writes the next state of a transactional id; no other change to that id is allowed until the record is
     /// committed.
     pub(super) fn change(
         &mut self,
@@ -22,7 +22,7 @@ impl TxnShard {
         self.change_through(id, None, next, reply);
     }
 
-    /// As [`Self::change`], with a record of the state `passed` first, which never takes effect.
+    /// As [`Self::change`], but first writes a record for the intermediate state `passed`, which never takes effect.
     fn change_through(
         &mut self,
         id: &TransactionalId,
@@ -31,7 +31,7 @@ impl TxnShard {
         reply: Option<(Token, Response)>,
     ) {
         let entry = self.ids.entry(id.clone()).or_default();
-        assert!(!entry.changing, "one change at a time");
+        assert!(!entry.changing, "the transactional id already has a pending change");
         entry.changing = true;
         let stages = passed.map(Some).into_iter().chain([next.as_ref()]);
         let records = stages.map(|stage| records::write(id, stage, self.config.version)).collect();
@@ -39,11 +39,11 @@ impl TxnShard {
         self.journal.push(Writer::Coordinator, records, [change], reply, target);
     }
 
-    /// Reports that the last append is in the log; `end` is the offset after its last record. Its
-    /// changes take effect, and its responses are returned, when the high watermark reaches `end`.
+    /// Reports that the last append succeeded; `end` is the offset after its last record. Its changes take effect, and
+    /// its responses are returned, when the high watermark reaches `end`.
     ///
     /// # Panics
-    /// If no append is outstanding, or one with another id.
+    /// If no append is outstanding, or the outstanding append has a different id.
     pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.journal.appended(id, end, now.mono, self.config.commit_timeout);
         self.release(now);
@@ -51,7 +51,7 @@ impl TxnShard {
 
     /// Reports the high watermark of the partition.
     pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        // A new leader may not know the latest high watermark and report an older one.
+        // A new leader may report a stale high watermark.
         if self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
             self.release(now);
@@ -61,7 +61,7 @@ impl TxnShard {
     /// Reports that the last append failed; its changes are dropped.
     ///
     /// # Panics
-    /// If no append is outstanding, or one with another id.
+    /// If no append is outstanding, or the outstanding append has a different id.
     pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
         let error = TxnError::from(failure);
         let failed = self.journal.failed(id);
@@ -75,8 +75,7 @@ impl TxnShard {
                 (None, _) => {
                     self.ids.remove(&id);
                 }
-                // The partitions have their markers already, so this record must be written: retry
-                // without limit.
+                // The markers are already written, so this record must be written too: retry indefinitely.
                 (Some(Stage::Ending(_)), Some(Stage::Idle(_) | Stage::Open(_))) => {
                     self.unfinished.insert(id.clone());
                     let at = now.mono.after(self.config.retry_backoff);
@@ -112,7 +111,7 @@ impl TxnShard {
         }
     }
 
-    /// Starts what a newly committed state requires, such as writing markers.
+    /// Starts the work that a newly committed state requires, such as writing markers.
     pub(super) fn follow(&mut self, now: Now, id: &TransactionalId) {
         self.open.remove(id);
         match self.ids.get(id).and_then(|entry| entry.stage.as_ref()) {
@@ -134,8 +133,8 @@ impl TxnShard {
         self.set_alarms(now);
     }
 
-    /// Reports partitions that have the marker requested by [`crate::Output::Mark`], or that were
-    /// deleted. Outdated reports are ignored.
+    /// Reports partitions that now have the marker requested by [`crate::Output::Mark`], or that were deleted. Stale
+    /// reports are ignored.
     pub fn marked<'a>(
         &mut self,
         now: Now,
@@ -156,8 +155,8 @@ impl TxnShard {
         }
     }
 
-    /// Writes the last record of a transaction, after all partitions have their marker. If the next
-    /// transaction waits already, its first record shares the append, and so the sync.
+    /// Writes a transaction's completion record once all partitions have their marker. If the next transaction is
+    /// already waiting, its first record shares the append, and therefore the fsync.
     pub(super) fn complete(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
         let Some(Stage::Ending(ending)) = stage else { return };

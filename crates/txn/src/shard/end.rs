@@ -1,8 +1,8 @@
-//! EndTxn: a client commits or aborts.
+//! EndTxn: a client commits or aborts a transaction.
 //!
-//! A client that missed the response sends the request again. In version 2 the first request has
-//! raised the epoch, so a repeated one has the previous epoch and cannot be confused with a request
-//! for the next transaction (KIP-890).
+//! A client that missed the response retries the request. In transaction version 2 the first request has bumped the
+//! epoch, so a retry carries the previous epoch and cannot be confused with a request for the next transaction
+//! (KIP-890).
 
 use super::init::credentials;
 use super::{Spare, Step, TxnShard, check};
@@ -19,8 +19,7 @@ impl TxnShard {
         }
     }
 
-    /// Handles versions below 2: the epoch stays the same, so a repeated request looks like the
-    /// first.
+    /// Handles transaction versions below 2: the epoch stays the same, so a retry looks like the original request.
     fn end_in_epoch(&self, now: Now, request: &EndTxn) -> Result<Step, TxnError> {
         let entry = self.find(&request.id)?;
         if let Some(stage) = &entry.stage {
@@ -36,7 +35,7 @@ impl TxnShard {
         }
     }
 
-    /// Handles version 2.
+    /// Handles transaction version 2.
     fn end_with_new_epoch(&mut self, now: Now, request: &EndTxn) -> Result<Step, TxnError> {
         self.find(&request.id)?;
         let Self { ids, spare, .. } = self;
@@ -71,7 +70,7 @@ fn end_nothing(spare: &mut Spare, idle: &Transaction<Idle>, now: Now) -> Result<
     with_next_id(spare, idle.producer.is_exhausted(), |next_id| idle.end_nothing(next_id, now.wall))
 }
 
-/// Ends a transaction. If the producer's epochs are used up, it also reserves the next producer id.
+/// Ends a transaction. If the producer's epochs are exhausted, it also reserves the next producer id.
 fn with_next_id(
     spare: &mut Spare,
     exhausted: bool,

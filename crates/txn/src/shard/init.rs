@@ -1,4 +1,4 @@
-//! InitProducerId: starts a producer with a transactional id, and fences the previous one.
+//! InitProducerId: initializes a transactional producer, and fences its predecessor.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ impl TxnShard {
         }
     }
 
-    /// Makes the checks that need no state, in Kafka's order; returns the timeout.
+    /// Performs the stateless validation, in the same order as Kafka; returns the transaction timeout.
     fn check_request(&self, request: &InitProducerId) -> Result<Duration, TxnError> {
         if request.id.is_empty() {
             return Err(TxnError::InvalidRequest);
@@ -78,7 +78,7 @@ fn initialised(stage: Stage) -> Step {
     Step::Change(stage, Response::InitProducerId(Ok(credentials)))
 }
 
-/// The producer id and epoch that a client is given.
+/// The producer id and epoch to return to a client.
 pub(super) fn credentials(stage: &Stage) -> Credentials {
     let producer = stage.producer();
     (producer.id, producer.epoch)

@@ -1,5 +1,4 @@
-//! Partitions of a transaction: added by the client, or added or verified by the leader of a
-//! partition.
+//! AddPartitionsToTxn: partitions are added by the client, or added or verified by a partition leader.
 
 use super::{Step, TxnShard, check};
 use crate::api::{Partitions, Response, TxnError};

@@ -1,5 +1,5 @@
-//! Timers: transactions that have timed out, unused transactional ids, responses that have waited
-//! too long, and records that must be written again.
+//! Timers for timed-out transactions, expired transactional ids, responses that have waited too long, and retries of
+//! failed appends.
 
 use ottla_types::MonoTime;
 
@@ -38,7 +38,7 @@ impl TxnShard {
         alarms.into_iter().flatten().chain(waits).min()
     }
 
-    /// Sets the timers of the periodic checks that have something to check.
+    /// Arms the timers of those periodic checks that have something to check.
     pub(super) fn set_alarms(&mut self, now: Now) {
         let config = &self.config;
         if !self.open.is_empty() {
@@ -63,7 +63,7 @@ impl TxnShard {
                 continue;
             }
             let fresh = if open.producer.is_exhausted() {
-                // Without a producer id in reserve the transaction is aborted at the next check.
+                // Without a spare producer id, the transaction is aborted at the next check.
                 let Some(fresh) = self.spare.take() else { continue };
                 Some(fresh)
             } else {
@@ -76,7 +76,7 @@ impl TxnShard {
         }
     }
 
-    /// Removes transactional ids that have been unused for too long.
+    /// Expires transactional ids that have been unused for too long.
     fn forget_unused(&mut self, now: Now) {
         let oldest = now.wall.minus(self.config.id_expiration);
         let unused = |(id, entry): (&TransactionalId, &Entry)| match &entry.stage {

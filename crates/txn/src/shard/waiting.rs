@@ -1,6 +1,6 @@
-//! Requests of partition leaders that wait for the end of a producer's last transaction. In version
-//! 2 the next transaction begins before the markers of the last one are written. Waiting here is
-//! usually shorter than the leader's pause before a retry.
+//! Partition leaders' requests that wait for a producer's previous transaction to complete. In transaction version 2
+//! the next transaction begins before the previous transaction's markers are written. Waiting here is usually faster
+//! than the leader's retry backoff.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::names::{Now, Token, TransactionalId};
 #[derive(Debug, Default)]
 pub(super) struct WaitingRequests(BTreeMap<TransactionalId, Vec<(MonoTime, Token, Request)>>);
 
-/// Whether a request waits instead of being refused. Clients' own requests do not: they have their
-/// own retry backoff.
+/// Whether a request should wait instead of being rejected. Requests from clients never wait: clients have their own
+/// retry backoff.
 pub(super) fn waits(request: &Request, now: Now, give_up_at: MonoTime) -> bool {
     let leader = matches!(request, Request::AddPartitions(add) if add.version.bumps_epochs());
     leader && now.mono < give_up_at
@@ -27,7 +27,7 @@ impl WaitingRequests {
         self.0.entry(id).or_default().push((give_up_at, token, request));
     }
 
-    /// The first request of a transactional id, if it is of this producer.
+    /// Removes and returns the first waiting request for a transactional id, if it belongs to this producer.
     pub(super) fn take_first(
         &mut self,
         id: &TransactionalId,
@@ -45,7 +45,7 @@ impl WaitingRequests {
         all.map(|(_, token, request)| (token, request))
     }
 
-    /// When the first request has waited too long.
+    /// The earliest deadline of any waiting request.
     pub(super) fn give_up_at(&self) -> Option<MonoTime> {
         self.0.values().flatten().map(|(at, ..)| *at).min()
     }
@@ -62,14 +62,14 @@ impl WaitingRequests {
 }
 
 impl TxnShard {
-    /// Handles the waiting requests again after a change of the transactional id is complete.
+    /// Retries the waiting requests after a change to the transactional id has completed.
     pub(super) fn resume(&mut self, now: Now, id: &TransactionalId) {
         for (give_up_at, token, request) in self.waiting.0.remove(id).unwrap_or_default() {
             self.handle_until(now, request, token, give_up_at);
         }
     }
 
-    /// Refuses the requests that have waited too long.
+    /// Rejects the requests that have waited too long.
     pub(super) fn refuse_late(&mut self, now: Now) {
         for (token, request) in self.waiting.take_late(now.mono) {
             let response = request.refuse(self.busy(now, request.id()));

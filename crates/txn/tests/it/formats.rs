@@ -1,4 +1,4 @@
-//! The example of `docs/formats/transactions.md`: the record of an open transaction.
+//! Checks the example in `docs/formats/transactions.md`: the record of an open transaction.
 
 use ottla_testkit::{Form, check_example, hex_dump};
 use ottla_txn::{TransactionVersion, TxnConfig};

@@ -1,5 +1,4 @@
-//! Failures: appends that fail or are slow, coordinators that die, silent clients, and epochs that
-//! are used up.
+//! Failure handling: failed or slow appends, coordinator failover, unresponsive clients, and epoch exhaustion.
 
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ fn an_append_that_fails_changes_nothing() {
     for (failure, error) in cases {
         machine.fails = Some(failure);
         assert_eq!(machine.init(None), Response::InitProducerId(Err(error)));
-        assert_eq!(machine.shard.stats().ids, 0, "an id that was not written is not there");
+        assert_eq!(machine.shard.stats().ids, 0, "an id whose append failed must not exist");
     }
     machine.fails = None;
     let producer = machine.start();
@@ -69,7 +68,7 @@ fn an_end_is_written_however_often_the_log_refuses() {
     machine.ask(end(producer, Outcome::Commit, V2));
     let markers = machine.markers.remove(0);
     machine.fails = Some(AppendFailure::Unavailable);
-    // First a report for another producer, then one for each partition.
+    // First a completion for a different producer epoch, then one for each partition.
     let other = (markers.producer.0, ProducerEpoch(99));
     machine.shard.marked(machine.now, &markers.id, other, &markers.partitions);
     for partition in &markers.partitions {
@@ -129,7 +128,7 @@ fn a_closed_shard_writes_nothing_whatever_comes_late() {
     machine.shard.close();
     machine.shard.marked(machine.now, &markers.id, markers.producer, &markers.partitions);
     machine.pass(30 * 24 * 3600 * 1000);
-    assert_eq!(machine.end(), written, "the next coordinator writes the end");
+    assert_eq!(machine.end(), written, "only the next coordinator may write the completion record");
     assert_eq!(machine.shard.poll_timeout(), None);
 }
 
@@ -157,7 +156,7 @@ fn the_next_transaction_waits_for_the_end_of_the_last() {
     machine.ask(end(producer, Outcome::Commit, V2));
     let next = later(producer, 1);
     let waiting = machine.send(add(next, &["a-0"], V2));
-    // Requests of older clients are refused at once, because these have their own retry backoff.
+    // Requests from older clients are rejected immediately, because those clients have their own retry backoff.
     let told = machine.send(add(next, &["a-0"], V0));
     let busy = Response::AddPartitions(Err(TxnError::ConcurrentTransactions));
     assert_eq!(machine.answers.remove(&told), Some(busy));
@@ -169,7 +168,7 @@ fn the_next_transaction_waits_for_the_end_of_the_last() {
     assert_eq!(
         (machine.records.len(), machine.answers.len()),
         (before + 2, 0),
-        "one commit for both"
+        "both records share one append"
     );
     machine.shard.high_watermark(machine.now, machine.end());
     machine.run();
@@ -235,7 +234,7 @@ fn a_silent_client_is_aborted_and_fenced() {
         assert_eq!(machine.markers[0].producer, later(producer, 1));
         let fenced = machine.ask(add(producer, &["a-0"], level));
         assert_eq!(fenced, Response::AddPartitions(Err(TxnError::ProducerFenced)));
-        // In version 2 the client can continue (KIP-588); in older ones only a new producer can.
+        // In version 2 the client can recover (KIP-588); in older versions only a new producer can continue.
         let again = machine.init(Some(producer));
         let expected = match level {
             V2 => Ok(later(producer, 1)),
@@ -290,7 +289,7 @@ fn unused_ids_are_forgotten() {
     machine.ask(add(producer, &["a-0"], V0));
     machine.ask(end(producer, Outcome::Commit, V0));
     machine.pass(week / 2);
-    assert_eq!(machine.shard.stats().ids, 1, "it was used");
+    assert_eq!(machine.shard.stats().ids, 1, "the id was used recently");
     machine.pass(week);
     assert_eq!(machine.shard.stats().ids, 0);
     assert_eq!(machine.records.last().unwrap().value, None);
@@ -317,7 +316,7 @@ fn a_producer_whose_epochs_are_used_up_gets_another_id() {
     assert_eq!(machine.markers[0].producer, (first.0, ProducerEpoch(32_767)));
     machine.marks = true;
     machine.failover(TxnConfig::default());
-    // The client missed the response: its repeated request is recognised by the old id.
+    // The client missed the response: its retry is recognised by the old producer id.
     assert_eq!(machine.ask(end(producer, Outcome::Commit, V2)), Response::EndTxn(Ok(next)));
     machine.ask(add(next, &["a-0"], V2));
     let late = machine.ask(end(producer, Outcome::Commit, V2));
@@ -330,7 +329,7 @@ fn a_producer_whose_epochs_are_used_up_gets_another_id() {
     }
     let rotated = (ProducerId(first.0.0 + 2), ProducerEpoch(0));
     assert_eq!(machine.init(Some(producer)), Response::InitProducerId(Ok(rotated)));
-    // Once more, from a client that missed the response with the new id.
+    // A retry from a client that missed the response with the new id.
     assert_eq!(machine.init(Some(producer)), Response::InitProducerId(Ok(rotated)));
 }
 
@@ -350,7 +349,7 @@ fn lists_and_descriptions_say_what_is_committed() {
     };
     assert_eq!(list(states(&[Status::Ongoing, Status::Empty])), 1);
     assert_eq!(list(states(&[Status::Empty])), 0);
-    assert_eq!(list(states(&[])), 0, "only states that do not exist were asked for");
+    assert_eq!(list(states(&[])), 0, "a filter with only unknown states matches nothing");
     let producers = [ProducerId(1)].into();
     assert_eq!(list(ListFilter { producers, ..ListFilter::default() }), 0);
     let longer_than = Some(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! A shard and its caller, which handles all outputs at once unless a test holds some back.
+//! A test harness that drives a shard, and handles all its outputs immediately unless a test holds some back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ pub(crate) struct Machine {
     pub(crate) records: Vec<Record>,
     pub(crate) markers: Vec<Markers>,
     pub(crate) answers: BTreeMap<Token, Response>,
-    /// Write markers at once.
+    /// Whether markers are written immediately.
     pub(crate) marks: bool,
-    /// Commit appends at once.
+    /// Whether appends are committed immediately.
     pub(crate) commits: bool,
-    /// Let the next appends fail.
+    /// If set, appends fail with this error.
     pub(crate) fails: Option<AppendFailure>,
     /// The next producer id.
     pub(crate) next_id: u64,
@@ -48,7 +48,7 @@ impl Machine {
         machine
     }
 
-    /// Replaces the shard by a new one that reads the same log.
+    /// Replaces the shard with a new shard that loads the same log.
     pub(crate) fn failover(&mut self, config: TxnConfig) {
         self.shard.close();
         self.run();
@@ -64,7 +64,7 @@ impl Machine {
         Offset(self.records.len() as u64)
     }
 
-    /// Lets time pass.
+    /// Advances the clock.
     pub(crate) fn pass(&mut self, millis: u64) {
         let wait = std::time::Duration::from_millis(millis);
         self.now = Now { mono: self.now.mono.after(wait), wall: self.now.wall.plus(wait) };
@@ -77,7 +77,10 @@ impl Machine {
         while let Some(output) = self.shard.poll_output() {
             match output {
                 Output::Reply { token, response } => {
-                    assert!(self.answers.insert(token, response).is_none(), "one answer each");
+                    assert!(
+                        self.answers.insert(token, response).is_none(),
+                        "duplicate response for a token"
+                    );
                 }
                 Output::Append { id, records } => match self.fails {
                     Some(failure) => self.shard.append_failed(self.now, id, failure),
@@ -113,14 +116,14 @@ impl Machine {
         Token(self.token)
     }
 
-    /// Sends a request that is answered at once, or after a short wait.
+    /// Sends a request and returns its response, which must arrive immediately or after a short wait.
     pub(crate) fn ask(&mut self, request: Request) -> Response {
         let token = self.send(request);
         if !self.answers.contains_key(&token) {
-            // Requests of partition leaders may wait for a while.
+            // Requests from partition leaders may wait for a while.
             self.pass(100);
         }
-        self.answers.remove(&token).expect("an answer at once")
+        self.answers.remove(&token).expect("a prompt response")
     }
 
     pub(crate) fn init(&mut self, expected: Option<Credentials>) -> Response {
@@ -165,11 +168,11 @@ pub(crate) fn end(producer: Credentials, outcome: Outcome, version: TransactionV
 }
 
 pub(crate) fn partitions(names: &[&str]) -> BTreeSet<TopicPartition> {
-    names.iter().map(|name| TopicPartition::parse(name).expect("a partition")).collect()
+    names.iter().map(|name| TopicPartition::parse(name).expect("a valid partition name")).collect()
 }
 
-/// The same producer some epochs later, or earlier.
+/// The same producer id, with the epoch shifted by `epochs`, which may be negative.
 pub(crate) fn later((id, epoch): Credentials, epochs: i32) -> Credentials {
-    let epoch = u16::try_from(i32::from(epoch.0) + epochs).expect("an epoch");
+    let epoch = u16::try_from(i32::from(epoch.0) + epochs).expect("a valid epoch");
     (id, ProducerEpoch(epoch))
 }

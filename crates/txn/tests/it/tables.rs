@@ -10,7 +10,7 @@ use Status::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, Prepar
 use TransactionVersion::{V0, V2};
 use TxnError as E;
 
-/// Brings the transactional id into a state; returns the producer as its client knows it.
+/// Drives the transactional id into a state; returns the producer id and epoch that its client holds.
 fn bring(machine: &mut Machine, status: Status, version: TransactionVersion) -> Credentials {
     let producer = machine.start();
     if status == Empty {

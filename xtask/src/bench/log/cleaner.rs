@@ -1,8 +1,8 @@
-//! A real Kafka compacts the same log as the log crate; the rate comes from the log of Kafka's cleaner.
+//! Has Apache Kafka compact the same log as the log crate, and reads the rate from the log cleaner's output.
 //!
-//! The segments replace those of a topic's partitions while the node is down. The node then recovers them and cleans
-//! one partition after the other, on one thread and without a rate limit. Only the fastest pass counts, which leaves
-//! out the warm-up of the virtual machine.
+//! The segments of a topic's partitions are replaced while the node is down. The node then recovers them and cleans the
+//! partitions one by one, on one thread and without throttling. Only the fastest pass is reported, which excludes JVM
+//! warm-up.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,11 +20,11 @@ pub(super) const NAME: &str = "Kafka's cleaner";
 const PARTITIONS: usize = 4;
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Compacts copies of the log in this folder; returns the rate of the fastest pass.
+/// Has Kafka compact copies of the log in the directory `log`, and returns the rate of the fastest pass.
 pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
     ottla_testkit::use_peers(workspace::peers_folder(workspace));
     eprintln!("{}", peers::table(&peers::prepare_all(workspace)));
-    let java = Java::find().context("`cargo xtask peers java` fetches Kafka")?;
+    let java = Java::find().context("run `cargo xtask peers java` to fetch Kafka")?;
     let mut options = NodeOptions::default()
         .with("log.cleaner.threads", "1")
         .with("log.cleaner.backoff.ms", "100")
@@ -39,7 +39,7 @@ pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
     let mut arguments = [&create[..], &["--partitions", &partitions]].concat();
     configs.iter().for_each(|config| arguments.extend(["--config", config]));
     let ran = java.run("org.apache.kafka.tools.TopicCommand", &arguments, "", LIMIT)?;
-    ensure!(ran.code == Some(0), "creating a topic failed:\n{}{}", ran.stdout, ran.stderr);
+    ensure!(ran.code == Some(0), "failed to create the topic:\n{}{}", ran.stdout, ran.stderr);
     node.stop()?;
     put_in_place(log, &node.data())?;
 
@@ -74,7 +74,7 @@ fn put_in_place(log: &Path, data: &Path) -> Result<()> {
         for from in [dir.as_path(), log] {
             for entry in std::fs::read_dir(from)? {
                 let path = entry?.path();
-                let name = path.file_name().context("a name")?;
+                let name = path.file_name().context("path has no file name")?;
                 if path.extension().is_some_and(|suffix| suffix == "log") {
                     match from == log {
                         true => std::fs::copy(&path, dir.join(name)).map(|_| ())?,
@@ -86,12 +86,12 @@ fn put_in_place(log: &Path, data: &Path) -> Result<()> {
             }
         }
     }
-    // Without this marker, Kafka recovers all segments and builds their indexes.
+    // Without the clean-shutdown marker, Kafka recovers all segments and rebuilds their indexes.
     std::fs::remove_file(data.join(".kafka_cleanshutdown"))?;
     Ok(())
 }
 
-/// Returns the rate of each pass over a sizeable log, in MB/s of a million bytes.
+/// Returns the rate of each pass over more than 100 MiB of log, in decimal MB/s.
 fn rates_in(text: &str) -> Vec<f64> {
     // "	488.3 MB of log processed in 3.1 seconds (157.5 MB/sec)."
     let rate = |line: &str| {

@@ -1,4 +1,4 @@
-//! Draws the picture of a report: a group of bars for each workload.
+//! Draws a report's bar chart, with a group of bars for each workload.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use super::Row;
 const WIDTH: i32 = 900;
 const BAR: i32 = 18;
 const TITLE: i32 = 30;
-/// Left end of the bars, and length of the longest.
+/// The x coordinate of the bars' left edge, and the length of the longest bar.
 const LEFT: i32 = 190;
 const LONGEST: f64 = 540.0;
 
@@ -27,7 +27,7 @@ pub(super) fn draw(path: &Path, rows: &[Row]) -> Result<()> {
     let height = count * BAR + i32::try_from(groups.len())? * TITLE + TITLE;
     let size = (u32::try_from(WIDTH)?, u32::try_from(height)?);
     let area = SVGBackend::new(path, size).into_drawing_area();
-    let fail = |error| anyhow::anyhow!("cannot draw {}: {error}", path.display());
+    let fail = |error| anyhow::anyhow!("failed to draw {}: {error}", path.display());
     area.fill(&plotters::style::WHITE).map_err(|e| fail(e.to_string()))?;
     let mut top = TITLE / 2;
     for group in groups {
@@ -46,7 +46,7 @@ fn draw_group(area: &Area<'_>, group: &[Row], top: i32) -> Result<()> {
     area.draw(&Text::new(title, (10, top), ("sans-serif", 15).into_font()))?;
     for (row, at) in group.iter().zip((top + 20..).step_by(18)) {
         let color = if row.contestant.starts_with("ottla") { OURS } else { OTHERS };
-        #[allow(clippy::cast_possible_truncation, reason = "a place in a picture")]
+        #[allow(clippy::cast_possible_truncation, reason = "a pixel coordinate")]
         let end = LEFT + (row.value / longest * LONGEST) as i32;
         let style: ShapeStyle = color.filled();
         let font = || ("sans-serif", 12).into_font();

@@ -1,21 +1,21 @@
-//! Storage bugs that Ottla 0.1.1 had, as changes to today's code. Most of them take several changes, because more than
-//! one check prevents them.
+//! Storage bugs from Ottla 0.1.1, expressed as changes to the current code. Most need several changes, because more
+//! than one check prevents them.
 
-/// A change to the sources that an environment variable turns on, so that one build has all bugs.
+/// A source change that an environment variable enables, so that one build contains all the bugs.
 #[derive(PartialEq)]
 pub(crate) struct Switch {
-    /// Path below `crates`.
+    /// The path relative to `crates`.
     pub(crate) file: &'static str,
-    /// A text that is in the file exactly once.
+    /// A string that occurs exactly once in the file.
     pub(crate) find: &'static str,
-    /// `$on` stands for whether the switch is on, and `$found` for the text that was found.
+    /// The replacement. `$on` expands to whether the switch is enabled, and `$found` to the matched string.
     pub(crate) replace: &'static str,
 }
 
 pub(crate) struct StorageMutant {
     pub(crate) name: &'static str,
     pub(crate) switches: &'static [Switch],
-    /// Whether the bug is in code that the simulation runs; real nodes run all code.
+    /// Whether the simulation runs the affected code. Real nodes run all code.
     pub(crate) is_simulated: bool,
 }
 

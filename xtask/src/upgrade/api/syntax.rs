@@ -1,15 +1,16 @@
-//! Types and bounds of rustdoc's JSON as Rust, by their public paths. `None` stands for one that users cannot name.
+//! Renders types and bounds from rustdoc's JSON as Rust, using public paths. `None` means that user code cannot name
+//! the type.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
 pub(super) struct Syntax<'a> {
-    /// Of one crate.
+    /// The rustdoc JSON of one crate.
     pub(super) json: &'a Value,
-    /// The shortest public path of each item of ours, by the path of its definition.
+    /// The shortest public path of each of our items, keyed by its definition path.
     pub(super) public: &'a BTreeMap<String, String>,
-    /// What `Self` is.
+    /// The type that `Self` refers to.
     pub(super) own: String,
 }
 
@@ -21,13 +22,13 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Name and content of a variant.
+/// Returns the name and content of an externally tagged enum value.
 pub(super) fn kind(value: &Value) -> (&str, &Value) {
     let only = value.as_object().and_then(|object| object.iter().next());
     only.map_or(("", &Value::Null), |(name, inner)| (name, inner))
 }
 
-/// Declared types and constants, as they are passed on: `::<S, N>`.
+/// Renders the declared type and const parameters as a turbofish: `::<S, N>`.
 pub(super) fn arguments(generics: &Value) -> String {
     let named = all(&generics["params"]).map(|one| text(&one["name"]));
     let named: Vec<_> =
@@ -52,7 +53,7 @@ impl<'a> Syntax<'a> {
         &self.json["index"][id.to_string()]
     }
 
-    /// A type for `let`.
+    /// Renders a type annotation for `let`, or `_` if the type cannot be written there.
     pub(super) fn inferred(&self, of: &Value) -> String {
         self.of(of).filter(|text| !text.contains("impl ")).unwrap_or_else(|| "_".to_owned())
     }
@@ -137,7 +138,7 @@ impl<'a> Syntax<'a> {
         })
     }
 
-    /// `<...>` and ` where ...` for these declarations together.
+    /// Renders `<...>` and ` where ...` for these declarations combined.
     pub(super) fn generics(&self, declarations: &[&Value]) -> Option<(String, String)> {
         let mut parameters = Vec::new();
         for one in declarations.iter().flat_map(|generics| all(&generics["params"])) {

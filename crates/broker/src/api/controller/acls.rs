@@ -19,7 +19,7 @@ use crate::authorization::{self, Rights};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
-/// Decides on CreateAcls.
+/// Handles CreateAcls.
 pub(crate) fn create(
     parts: &Arc<Parts>,
     ctx: &RequestContext,
@@ -57,7 +57,7 @@ fn log(rights: &Rights, done: &str, acl: &Acl) {
     }
 }
 
-/// Whether the client may change ACLs, and whether they have a meaning here.
+/// Checks that the client may alter ACLs and that an authorizer is configured.
 fn permitted(parts: &Parts, ctx: &RequestContext) -> Outcome {
     right(ctx)?;
     match parts.authorization.is_on() {
@@ -66,7 +66,7 @@ fn permitted(parts: &Parts, ctx: &RequestContext) -> Outcome {
     }
 }
 
-/// The controller checks the rest.
+/// Validates the resource name. The controller validates the other fields.
 fn check_name(creation: &AclCreation) -> Outcome {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRequest, text));
     let is_cluster = creation.resource_type == ResourceType::Cluster.code();
@@ -91,7 +91,7 @@ fn acl(creation: &AclCreation) -> Acl {
     }
 }
 
-/// Decides on DeleteAcls.
+/// Handles DeleteAcls.
 pub(crate) fn delete(
     parts: &Arc<Parts>,
     ctx: &RequestContext,

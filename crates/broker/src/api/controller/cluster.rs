@@ -20,7 +20,7 @@ use crate::api;
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
-/// Handles DescribeCluster, for which a controller asks for another right than a broker.
+/// Handles DescribeCluster. A controller requires a different ACL for it than a broker does.
 pub(crate) fn describe(
     parts: (&Arc<NodeContext>, &QuorumHandle, &Arc<Controllers>),
     ctx: &RequestContext,
@@ -71,7 +71,7 @@ pub(crate) fn update_features(
     let decided = decision(controller, Request::UpdateFeatures(updates));
     let quorum = quorum.clone();
     Reply::later(async move {
-        // Every update is validated before the first one is made.
+        // Validate every update before applying any.
         let mut outcome = if raises_kraft { upgrade_kraft(&quorum, true).await } else { Ok(()) };
         if outcome.is_ok() {
             outcome = match decided.await {
@@ -94,7 +94,7 @@ pub(crate) fn update_features(
     })
 }
 
-/// Whether the request turns static voters into dynamic ones; the controller refuses every other change of
+/// Whether the request upgrades from static to dynamic voters. The controller rejects any other change to
 /// `kraft.version`.
 fn raises_kraft(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> bool {
     let current = quorum.kraft_version();
@@ -112,9 +112,9 @@ async fn upgrade_kraft(quorum: &QuorumHandle, validate_only: bool) -> Outcome {
         VoterChangeError::NotFound(voter) => ApiError::new(
             ErrorCode::InvalidUpdateVersion,
             format!(
-                "The update failed for all features since the following feature had an error: \
-                 Invalid upgrade of kraft.version from version 0 to 1: controller {voter} has not \
-                 told the leader yet where it listens"
+                "The update failed for all features since the following feature had an error: Invalid upgrade \
+                 of kraft.version from version 0 to 1: controller {voter} has not reported its endpoints to the \
+                 leader yet"
             ),
         ),
         other => ApiError::new(voter_change_error(other), other.to_string()),

@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs (44), AlterConfigs (33) and AlterClientQuotas (49).
 //!
-//! The broker that passes a request on has refused null values and duplicate keys already. A client that sends its
-//! request to the controller directly gets the errors of Kafka's `ControllerApis`.
+//! In a forwarded request, the broker has already rejected null values and duplicate keys. A client that sends its
+//! request directly to the controller gets the same errors as from Kafka's `ControllerApis`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,7 +75,7 @@ pub(crate) fn incremental(
     })
 }
 
-/// Whether the client may change the configs of this resource.
+/// Checks that the client may alter this resource's configs.
 fn check_right(ctx: &RequestContext, resource: &ConfigResource) -> Outcome {
     let name = resource.name.as_str();
     let (kind, name, code) = match resource.kind {
@@ -91,8 +91,8 @@ fn check_right(ctx: &RequestContext, resource: &ConfigResource) -> Outcome {
     }
 }
 
-/// The operations on the configs of a resource, by name; of several operations on one name the last one counts. `None`
-/// if an operation is unknown or lacks its value; Kafka's controller fails on such a request.
+/// A resource's config operations, by config name; if a name repeats, the last operation wins. Returns `None` if an
+/// operation is unknown or has no value; Kafka's controller fails on such a request.
 fn operations(
     resource: &incremental_alter_configs_request::AlterConfigsResource,
 ) -> Option<Vec<(String, ConfigOp)>> {
@@ -115,7 +115,7 @@ fn is_broken(resource: &incremental_alter_configs_request::AlterConfigsResource)
     kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger) && operations(resource).is_none()
 }
 
-/// The answer to a request that Kafka's controller fails on: none of its changes are made.
+/// The response to a malformed request, on which Kafka's controller fails. No changes are applied.
 fn broken(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let code = ErrorCode::UnknownServerError;
     let told = request.resources.iter().map(|resource| {
@@ -125,7 +125,7 @@ fn broken(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsRe
     IncrementalAlterConfigsRequest::response(told)
 }
 
-/// Changes levels of this process's loggers, which are not part of the metadata.
+/// Changes this process's log levels, which are not stored in the metadata.
 fn alter_loggers(
     parts: &Parts,
     ctx: &RequestContext,
@@ -149,7 +149,7 @@ fn unknown_kind(raw: Named) -> (Named, Verdict) {
     (raw, (ErrorCode::UnsupportedVersion.code(), Some(Str::from(text))))
 }
 
-/// Handles AlterConfigs, which replaces everything that a resource has.
+/// Handles AlterConfigs, which replaces all configs of a resource.
 pub(crate) fn replace(
     parts: &Arc<Parts>,
     ctx: &RequestContext,
@@ -169,7 +169,7 @@ pub(crate) fn replace(
             refused.push((raw, told(&error)));
             continue;
         }
-        // Of several values the last one counts.
+        // If a key repeats, the last value wins.
         let configs: BTreeMap<String, Option<String>> = resource
             .configs
             .iter()
@@ -193,12 +193,13 @@ pub(crate) fn replace(
     })
 }
 
-/// Whose changes are written to the audit log.
+/// The client to attribute changes to in the audit log; `None` if there is nothing to audit.
 fn changer(ctx: &RequestContext, validate_only: bool) -> Option<Rights> {
     (ctx.rights.are_limited() && !validate_only).then(|| ctx.rights.clone())
 }
 
-/// The results for resources and the names of their configs. What has changed is written to the audit log.
+/// Builds the per-resource results and writes successful changes to the audit log. `requested` lists each resource with
+/// its config names.
 fn results(
     answer: Result<Response, ApiError>,
     asked: Vec<(ConfigResource, Vec<String>)>,

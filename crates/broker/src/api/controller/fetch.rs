@@ -1,7 +1,8 @@
-//! Fetch (1) and FetchSnapshot (59) on a controller listener: observers follow the metadata log.
+//! Fetch (1) and FetchSnapshot (59) on a controller listener: observers replicate the metadata log.
 //!
-//! Only committed batches are served. If this log lacks the fetch position, or has it in another epoch, the answer has
-//! the diverging epoch; for a position below the log's start it names the snapshot to read.
+//! Only committed batches are served. If the fetch offset is beyond this log or belongs to another epoch, the response
+//! carries the diverging epoch. If it is below the log start offset, the response carries the id of the snapshot to
+//! fetch.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -76,7 +77,7 @@ pub(crate) fn fetch(
 
 fn only_partition(request: &FetchRequest, version: i16) -> Option<&FetchPartition> {
     let [topic] = request.topics.as_slice() else { return None };
-    // Kafka checks the topic id here, which versions up to 12 do not have.
+    // Kafka checks the topic id here, which versions up to 12 do not carry.
     let named = version >= 13 && topic.topic_id == Uuid::ONE;
     match topic.partitions.as_slice() {
         [partition] if named && partition.partition == 0 => Some(partition),
@@ -101,18 +102,18 @@ struct Fetch {
     observer: Option<ReplicaKey>,
     version: i16,
     limit: usize,
-    /// The leader's endpoint, if the answer may include it.
+    /// The leader's endpoint, if the response may include it.
     leader: Option<(i32, Str, u16)>,
 }
 
 enum Look {
-    /// No new records yet; holds the answer for when the wait times out.
+    /// No new records yet. Holds the response to send if the wait times out.
     Nothing(PartitionData),
     Found(PartitionData),
 }
 
 impl Fetch {
-    /// An answer without records, high watermark and errors.
+    /// A partition response with no records, high watermark or error.
     fn empty(&self) -> PartitionData {
         let status = self.quorum.status();
         PartitionData {
@@ -155,7 +156,7 @@ impl Fetch {
             self.quorum.observer_fetched(observer, offset);
         }
         if status.high_watermark <= offset {
-            // A follower that knows an older high watermark gets the new one at once (KIP-1166).
+            // A follower with a stale high watermark gets the new one immediately (KIP-1166).
             return match self.asked.high_watermark < data.high_watermark {
                 true => Look::Found(data),
                 false => Look::Nothing(data),
@@ -175,7 +176,7 @@ impl Fetch {
         let mut high_watermark = self.parts.controllers.committed();
         let from = Offset::from_wire(self.asked.fetch_offset).unwrap_or_default();
         let moved = tokio::time::timeout(patience, high_watermark.wait_for(|end| from < *end));
-        // A timeout is a normal outcome here, and a node that shuts down does not wait.
+        // A timeout is a normal outcome here. Shutdown also ends the wait.
         tokio::select! {
             _ = moved => {}
             () = self.parts.stopped() => {}
@@ -201,7 +202,7 @@ impl Fetch {
     }
 }
 
-/// Whether this node leads the quorum in the epoch that a request names.
+/// Checks that this node is the quorum leader in the request's epoch.
 pub(super) fn check_epoch(status: &Status, theirs: i32) -> Result<(), ErrorCode> {
     match theirs.cmp(&status.epoch.to_wire()) {
         Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
@@ -213,15 +214,15 @@ pub(super) fn check_epoch(status: &Status, theirs: i32) -> Result<(), ErrorCode>
 
 /// How a follower's fetch position relates to this log.
 enum Position {
-    /// The follower continues from there.
+    /// The follower can continue from its position.
     Valid,
-    /// The follower needs a snapshot: its position is deleted, or the snapshot is faster.
+    /// The follower needs a snapshot, because its position was deleted or a snapshot is faster.
     Snapshot(SnapshotId),
-    /// The follower's log has diverged; this is the last position where both may agree.
+    /// The follower's log has diverged; the logs can match at most up to this position.
     Diverging { epoch: LeaderEpoch, end: Offset },
 }
 
-/// Compares a fetch position with this log, by the rules of Kafka's `RaftLog.validateOffsetAndEpoch`.
+/// Validates a fetch position against this log, like Kafka's `RaftLog.validateOffsetAndEpoch`.
 fn position(log: &FsLog, status: &Status, offset: Offset, last: LeaderEpoch) -> Position {
     let start = log.log_start_offset();
     // The bootstrap checkpoint is local to this node and is never served.
@@ -290,7 +291,7 @@ pub(crate) fn fetch_snapshot(
     })
 }
 
-/// Builds the response around its only partition.
+/// Returns a function that wraps the single partition in a response.
 fn answer_with(
     name: Str,
     leader: Option<(i32, Str, u16)>,

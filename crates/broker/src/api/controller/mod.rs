@@ -1,7 +1,7 @@
-//! Requests that the active controller decides, on its listener.
+//! Requests that the active controller handles, on a controller listener.
 //!
-//! Each handler turns the wire message into the controller's own request, waits for the commit, and turns the answer
-//! back. The controller itself knows no clients: what they may do is decided here, by the rights of a request.
+//! Each handler converts the wire message to a controller request, waits for the commit, and converts the response
+//! back. The controller knows nothing about clients, so requests are authorized here.
 
 pub(crate) mod acls;
 pub(crate) mod cluster;
@@ -28,12 +28,12 @@ use ottla_types::ErrorCode;
 use crate::quotas::{Mutations, Quotas};
 use crate::request::{Reply, RequestContext};
 
-/// Whether the client has the right to the cluster that the API needs; if not, the error for its request.
+/// Checks the cluster permission that the request's API requires.
 pub(crate) fn right(ctx: &RequestContext) -> Outcome {
     ctx.check_cluster().map_err(ApiError::from)
 }
 
-/// As [`right`], where a controller wants another right than a broker for the same API.
+/// Like [`authorize_cluster`], for APIs that require a different operation on a controller than on a broker.
 pub(crate) fn right_to(ctx: &RequestContext, operation: Operation) -> Outcome {
     match ctx.rights.allow_cluster(operation) {
         true => Ok(()),
@@ -41,7 +41,8 @@ pub(crate) fn right_to(ctx: &RequestContext, operation: Operation) -> Outcome {
     }
 }
 
-/// Sends a request to the controller, if the client has the [`right`], and builds the response from its answer.
+/// Sends a request to the controller unless `authorized` is an error, and passes the result to `respond` to build the
+/// response.
 pub(crate) fn ask<R: Send + 'static>(
     right: Outcome,
     controller: Option<&ControllerHandle>,
@@ -55,7 +56,8 @@ pub(crate) fn ask<R: Send + 'static>(
     Reply::later(async move { answer(wait.await) })
 }
 
-/// As [`ask`], for a change that `answer` writes to the audit log. It does so even if the client disconnects first.
+/// Like [`send_to_controller`], for a change that `respond` writes to the audit log. `respond` runs even if the client
+/// disconnects first.
 pub(crate) fn ask_audited<R: Send + 'static>(
     right: Outcome,
     controller: Option<&ControllerHandle>,
@@ -65,11 +67,11 @@ pub(crate) fn ask_audited<R: Send + 'static>(
     ask(right, controller, request, answer).completed_in_any_case()
 }
 
-/// What a request within a quota uses.
+/// The node parts needed by handlers that enforce the controller mutation quota.
 pub(super) type Limited<'a> = (Option<&'a ControllerHandle>, &'a Arc<NodeContext>, &'a Arc<Quotas>);
 
-/// Sends a request to the controller, as far as the client has the rights, within its quota for creating and deleting
-/// partitions (KIP-599). A client whose request is older than version `strict_since` is throttled instead of refused.
+/// Sends an authorized request to the controller under the client's controller mutation quota (KIP-599). Requests older
+/// than version `strict_since` are throttled instead of rejected.
 pub(super) fn ask_within_quota<R: Message + Send + 'static>(
     (controller, node, quotas): Limited<'_>,
     ctx: &RequestContext,
@@ -113,7 +115,7 @@ fn decision_within(
     }
 }
 
-/// The id of the quorum's leader and its endpoint at the listener with this name.
+/// The quorum leader's id and its endpoint for the given listener.
 pub(crate) fn leader_endpoint(
     node: &NodeContext,
     quorum: &QuorumHandle,
@@ -126,7 +128,7 @@ pub(crate) fn leader_endpoint(
     if let Some(endpoint) = known {
         return Some((leader.to_wire(), Str::from(endpoint.host.as_str()), endpoint.port));
     }
-    // The quorum has no addresses of static voters, so their controller registrations are used.
+    // The voter set has no endpoints for static voters, so fall back to their controller registrations.
     let image = node.image.load();
     let registered = image.controllers().get(&leader).map(|controller| controller.listeners.iter());
     let mut registered = registered.into_iter().flatten();
@@ -139,17 +141,17 @@ pub(crate) fn leader_endpoint(
     Some((leader.to_wire(), Str::from(address.host.as_str()), address.port))
 }
 
-/// Code and message of an error, as responses carry them.
+/// Converts an error to the error code and message fields of a response.
 pub(crate) fn told(error: &ApiError) -> (i16, Option<Str>) {
     (error.code.code(), error.message.as_deref().map(Str::from))
 }
 
-/// Code and message of an outcome.
+/// Converts an outcome to the error code and message fields of a response.
 pub(crate) fn outcome(outcome: &Outcome) -> (i16, Option<Str>) {
     outcome.as_ref().map_or_else(told, |()| (0, None))
 }
 
-/// The error for an answer of the controller that does not match the request.
+/// The error for a controller response that does not match the request.
 pub(crate) fn mismatched() -> ApiError {
-    ApiError::new(ErrorCode::UnknownServerError, "the controller gave another answer")
+    ApiError::new(ErrorCode::UnknownServerError, "unexpected response type from the controller")
 }

@@ -26,7 +26,7 @@ pub(crate) fn alter(
         return Reply::Now(refused(error.code));
     }
     if request.topics.is_empty() {
-        // As in Kafka, an empty request is answered without a check of its sender.
+        // As in Kafka, an empty request succeeds without a check of the broker epoch.
         return Reply::Now(AlterPartitionResponse::default());
     }
     let broker = NodeId::from_wire(request.broker_id);
@@ -100,7 +100,7 @@ pub(crate) fn elect(
     if let Err(error) = right(ctx) {
         return Reply::Now(refused(&error, request));
     }
-    // Version 0 knew preferred elections only.
+    // Version 0 supports only preferred elections.
     let kind = if ctx.version == 0 { 0 } else { request.election_type };
     if !(0..=1).contains(&kind) {
         let text = format!("Unknown election type {kind}");
@@ -132,7 +132,7 @@ pub(crate) fn elect(
                         let partition_id = partition.to_wire();
                         PartitionResult { partition_id, error_code, error_message }
                     })
-                    // A request for all partitions gets no results for those that needed no election.
+                    // A request for all partitions omits the partitions that needed no election.
                     .filter(|result| !(all && result.error_code == not_needed))
                     .collect(),
             })
@@ -142,7 +142,7 @@ pub(crate) fn elect(
     })
 }
 
-/// Answers every partition with the error of the whole request.
+/// Builds a response that repeats the top-level error for every partition.
 fn refused(error: &ApiError, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let (error_code, error_message) = told(error);
     let refused = |partition_id| PartitionResult {

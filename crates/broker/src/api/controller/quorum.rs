@@ -101,7 +101,7 @@ fn answer(
     DescribeQuorumResponse { topics: vec![topic(data)], nodes, ..Default::default() }
 }
 
-/// Directory ids are sent from version 2 on.
+/// Directory ids are included since version 2.
 fn state(view: &ReplicaView, version: i16) -> ReplicaState {
     let directory = view.key.directory.filter(|_| version >= 2);
     ReplicaState {
@@ -113,7 +113,7 @@ fn state(view: &ReplicaView, version: i16) -> ReplicaState {
     }
 }
 
-/// Endpoints of the voters: from the quorum, or for a static voter from the configuration.
+/// The voters' endpoints: from the voter set or, for a static voter, from the configuration.
 fn nodes(node: &NodeContext, quorum: &QuorumHandle) -> Vec<Node> {
     let status = quorum.status();
     status

@@ -60,7 +60,7 @@ pub(crate) fn alter(
 
 type Outcomes = Vec<(String, Vec<(i32, Outcome)>)>;
 
-/// Answers every partition with the error of the whole request.
+/// Repeats the top-level error for every partition.
 fn refused(asked: Vec<TopicTargets>, error: &ApiError) -> Outcomes {
     let each = |(index, _)| (index, Err(error.clone()));
     asked
@@ -120,7 +120,7 @@ fn ongoing_topic((name, partitions): (String, Vec<Reassignment>)) -> OngoingTopi
     OngoingTopicReassignment { name: Str::from(name), partitions: partitions.collect() }
 }
 
-/// Answers a topic of a request that failed; as in Kafka, the answer repeats what was asked for.
+/// Builds a topic entry for a failed request. As in Kafka, it echoes the requested partitions.
 fn unlisted_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
     let partitions = partitions.into_iter().map(|partition_index| OngoingPartitionReassignment {
         partition_index,

@@ -1,5 +1,5 @@
-//! Registration and heartbeats of brokers and controllers, and the other requests in a broker's life:
-//! AssignReplicasToDirs (73), AllocateProducerIds (67), UnregisterBroker (64).
+//! Broker and controller registration, broker heartbeats, and the other broker lifecycle requests: AssignReplicasToDirs
+//! (73), AllocateProducerIds (67), UnregisterBroker (64).
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub(crate) fn register_broker(
         }
         Ok(_) => refused(ErrorCode::UnknownServerError),
         Err(error) => {
-            tracing::info!(%node, %error, "a broker's registration was refused");
+            tracing::info!(%node, %error, "rejected broker registration");
             refused(error.code)
         }
     })

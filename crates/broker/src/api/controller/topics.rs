@@ -70,7 +70,7 @@ pub(crate) fn create(
     })
 }
 
-/// Takes those topics out of a request for which the client has no right; returns the name of each once.
+/// Removes unauthorized topics from a request and returns their names, deduplicated.
 fn take_out<T>(
     topics: &mut Vec<T>,
     name: impl Fn(&T) -> &Str,
@@ -93,7 +93,7 @@ fn refused(name: Str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult { name, error_code, error_message, ..Default::default() }
 }
 
-/// The result for a new topic; with the rights of the client, if the answer has details.
+/// The result for one topic. `details` holds the client's permissions if the response version includes topic details.
 fn created_result(topic: CreatedTopic, details: Option<&Rights>) -> CreatableTopicResult {
     let shown = details
         .map(|rights| rights.shows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name));
@@ -157,7 +157,7 @@ pub(crate) fn delete(
     let asked = selectors.clone();
     let old = ctx.version < 3;
     ask_within_quota(limited, ctx, 5, Request::DeleteTopics(selectors), move |answer| {
-        // Clients of older versions do not know this error code.
+        // Older clients do not know this error code.
         let answer = answer.map_err(|error| match error.code {
             ErrorCode::TopicDeletionDisabled if old => {
                 let text = "This version does not support topic deletion.";
@@ -188,8 +188,8 @@ pub(crate) fn delete(
     })
 }
 
-/// Parts the topics that the client may delete from the errors for the others. A client hears nothing of topics that it
-/// may not see.
+/// Splits topics into those the client may delete and errors for the rest. The errors reveal nothing about topics that
+/// the client may not describe.
 fn part(
     rights: &Rights,
     image: &ClusterImage,
@@ -217,7 +217,7 @@ fn part(
                 Some((Some(name).filter(|_| is_seen), ErrorCode::TopicAuthorizationFailed))
             }
         },
-        // The controller refuses a request for no topic, and one that names a topic in both ways.
+        // The controller rejects entries that have neither a name nor an id, or both.
         _ => None,
     };
     let (mut permitted, mut denied) = (Vec::new(), Vec::new());

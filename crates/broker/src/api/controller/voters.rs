@@ -1,5 +1,5 @@
 //! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82): change the voters of a running quorum (KIP-853).
-//! The texts are those that Kafka's own tool shows.
+//! The error messages match those that Kafka's tool prints.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use super::{leader_endpoint, right};
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
-/// A refusal: its error code and message.
+/// Error code and message of a rejected request.
 type Refused = (ErrorCode, Option<String>);
 
-/// Handles AddRaftVoter. The new voter catches up first, then the change of the voter set is committed. The answer
-/// comes after the commit, or, if the request does not ask to wait for it, once the voter has caught up.
+/// Handles AddRaftVoter. The new voter catches up first, then the voter set change is committed. The response is sent
+/// after the commit or, if `ack_when_committed` is false, once the voter has caught up.
 pub(crate) fn add(
     (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
     ctx: &RequestContext,
@@ -167,7 +167,7 @@ async fn carry_out_update(
     outcome.map_err(|error| voter_change_error(&error))
 }
 
-/// Least time that a joining voter has to catch up, even if the request's timeout is shorter.
+/// Minimum time that a new voter gets to catch up, even if the request timeout is shorter.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 fn check_request(
@@ -196,7 +196,7 @@ fn replica(node: i32, directory: Uuid) -> Option<ReplicaKey> {
     Some(ReplicaKey::new(NodeId::from_wire(node)?, directory?))
 }
 
-/// The listener by which controllers reach each other.
+/// The listener that controllers use to reach each other.
 fn default_listener(node: &NodeContext) -> String {
     node.config.load().listeners.controller_names.first().cloned().unwrap_or_default()
 }
@@ -205,7 +205,7 @@ fn invalid(text: &str) -> Refused {
     (ErrorCode::InvalidRequest, Some(text.to_owned()))
 }
 
-/// Code and message as Kafka words them for a refused change of the voters.
+/// Kafka's error code and message for a rejected voter change.
 fn refusal(
     quorum: &QuorumHandle,
     error: &VoterChangeError,

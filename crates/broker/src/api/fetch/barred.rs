@@ -1,6 +1,6 @@
-//! The topics of a fetch that its client may not read.
+//! The topics in a fetch that the client is not authorized to read.
 //!
-//! They are found out when a request arrives and after it has waited, however many partitions it names and however often they are read.
+//! Topics are authorized when the request arrives and again after it has waited, not per partition or per read.
 
 use std::collections::HashMap;
 
@@ -11,19 +11,19 @@ use ottla_types::ErrorCode;
 use crate::fetch_session::FetchTarget;
 use crate::request::RequestContext;
 
-/// What a client may not read.
+/// The topics that a client is not authorized to read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Barred {
-    /// It may read every partition that it asks for.
+    /// The client may read every requested partition.
     Nothing,
-    /// It says that it is a follower, and has no right to be one.
+    /// The client claims to be a follower but lacks the cluster permission.
     All,
-    /// These topics, each with its error.
+    /// The client may not read these topics; each has its error code.
     Topics(HashMap<TopicKey, ErrorCode>),
 }
 
 impl Barred {
-    /// Decides about the topics of a request.
+    /// Authorizes the topics of a request.
     pub(super) fn of(
         node: &NodeContext,
         ctx: &RequestContext,
@@ -62,7 +62,7 @@ impl Barred {
     pub(super) fn check(&self, topic: &TopicKey) -> Result<(), ErrorCode> {
         match self {
             Self::Nothing => Ok(()),
-            // As in Kafka, a follower gets the error of a topic although it lacks a right to the cluster.
+            // As in Kafka, a follower gets a topic error even though the missing permission is on the cluster.
             Self::All => Err(ErrorCode::TopicAuthorizationFailed),
             Self::Topics(barred) => barred.get(topic).map_or(Ok(()), |code| Err(*code)),
         }

@@ -1,4 +1,4 @@
-//! Builds the response to a Fetch request from what was read, within the client's quota.
+//! Builds the Fetch response from the read results and applies the client's quota.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::error_code::known_to;
 use crate::fetch_session::{AnswerSummary, FetchContext};
 use crate::parts::endpoints_of;
 
-/// First version whose responses name the new leader (KIP-951).
+/// First version whose responses include the current leader (KIP-951).
 const LEADER_HINTS: i16 = 16;
 
 impl Plan {
@@ -74,7 +74,7 @@ impl Plan {
         response
     }
 
-    /// Whether the quota allows so many bytes, and for how long the client is throttled after the answer.
+    /// Returns whether the quota allows sending `bytes`, and the throttle time.
     fn by_quota(&self, bytes: usize) -> (bool, Duration) {
         let quotas = &self.parts.quotas;
         if self.replica.is_some() || !quotas.are_there() {
@@ -121,7 +121,7 @@ impl Plan {
             Err(code) => {
                 self.parts.replicas.stats.fetch_failed(code);
                 data.error_code = known_to(ApiKey::Fetch, self.ctx.version, code).code();
-                // As in Kafka, an empty list if the partition is unknown or refused, and null for other errors.
+                // As in Kafka: an empty list if the partition is unknown or unauthorized, null for other errors.
                 let early = matches!(
                     code,
                     ErrorCode::UnknownTopicOrPartition
@@ -140,7 +140,7 @@ impl Plan {
                         self.parts.replicas.current_leader(id, name, key.1)
                     {
                         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-                        // Replicas know the nodes' addresses from the metadata.
+                        // Followers get node endpoints from the metadata instead.
                         if self.replica.is_none() {
                             leaders.push(leader_id);
                         }
@@ -171,7 +171,7 @@ fn told(aborted: &ottla_log::AbortedTransaction) -> AbortedTransaction {
     }
 }
 
-/// Adds a partition, joining runs of the same topic as Kafka does.
+/// Adds a partition, merging consecutive partitions of the same topic as Kafka does.
 fn push(response: &mut FetchResponse, key: &PartitionKey, data: PartitionData) {
     let same = |topic: &FetchableTopicResponse| match &key.0 {
         TopicKey::Id(id) => topic.topic_id == id.0,

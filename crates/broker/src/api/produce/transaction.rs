@@ -1,4 +1,5 @@
-//! Transactional batches: if the transaction is not yet open in a partition, the coordinator is asked first (KIP-890).
+//! Transactional batches. If the transaction is not yet open in a partition, it is verified with the coordinator first
+//! (KIP-890).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use ottla_types::ErrorCode;
 use super::{Append, Work, append_run};
 use crate::parts::Parts;
 
-/// First version whose clients know `TRANSACTION_ABORTABLE`.
+/// First version whose clients support `TRANSACTION_ABORTABLE`.
 const KNOWS_ABORTABLE: i16 = 11;
-/// First version whose clients let the partition leader add partitions to the transaction.
+/// First version in which the partition leader adds partitions to the transaction for the client.
 const ADDS: i16 = 12;
 
 /// Whether any of these batches is transactional.
@@ -32,7 +33,7 @@ pub(super) fn is_any_of_one(topics: &[TopicProduceData]) -> bool {
     })
 }
 
-/// A request that waits for earlier requests of the same producer, and for the coordinator.
+/// A request that waits for the same producer's earlier requests, and then for the coordinator.
 pub(super) struct Entering {
     turn: Turn,
     id: TransactionalId,
@@ -40,7 +41,7 @@ pub(super) struct Entering {
     appends: Few<Append>,
 }
 
-/// Returns the appends if the coordinator need not be asked about any of them.
+/// Returns the appends if none of them needs verification; otherwise queues the request for it.
 pub(super) fn enter(
     node: &NodeContext,
     coordinators: &Coordinators,
@@ -56,7 +57,7 @@ pub(super) fn enter(
     let is_open = |append: &Append| {
         let Some(write) = write_of(append) else { return true };
         let asked = append.partition.ask_transaction(write, ADDS <= version, node.clock.wall());
-        // An error here does not count: the append itself fails with it.
+        // Errors are not reported here: the append itself fails with the same error.
         write.producer == first.producer && asked.is_ok_and(|guard| guard.is_none())
     };
     if !coordinators.verifier.queues.is_taken(first.producer) && appends.iter().all(is_open) {
@@ -72,7 +73,7 @@ fn write_of(append: &Append) -> Option<TransactionalWrite> {
 }
 
 impl Entering {
-    /// Appends the batches that the coordinator admits, and refuses the others.
+    /// Appends the batches that the coordinator admits, and rejects the others.
     pub(super) async fn append(mut self, parts: &Arc<Parts>, work: &mut Work) {
         self.turn.comes().await;
         let producers: BTreeSet<Credentials> = self
@@ -103,8 +104,8 @@ impl Entering {
         }
     }
 
-    /// Asks the coordinator about partitions in which the transaction is not open; returns the admitted and the refused
-    /// batches.
+    /// Verifies with the coordinator the partitions in which the transaction is not open yet. Returns the admitted and
+    /// the rejected batches.
     async fn admit(
         &mut self,
         node: &NodeContext,
@@ -152,8 +153,8 @@ impl Entering {
     }
 }
 
-/// Maps a coordinator's error for the producer. Producers of older versions retry only some errors, so they get
-/// NOT_ENOUGH_REPLICAS, which they retry without looking for another leader.
+/// Maps a coordinator error for the producer. Older producers retry only some errors, so they get NOT_ENOUGH_REPLICAS,
+/// which they retry without a metadata refresh.
 fn refusal(code: ErrorCode, adds: bool) -> Refusal {
     match code {
         ErrorCode::InvalidTxnState => {

@@ -1,4 +1,4 @@
-//! ShareAcknowledge (79), and the acknowledgements that a ShareFetch carries. They are answered when the share
+//! ShareAcknowledge (79), and the acknowledgements piggybacked on a ShareFetch. The response is sent once the share
 //! coordinator has committed them.
 
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ pub(crate) fn handle(
     })
 }
 
-/// The group and member of a request that may be served.
+/// Authorizes and validates a request, and returns its group id and member id.
 pub(super) fn identify(
     parts: &Parts,
     ctx: &RequestContext,
@@ -101,7 +101,7 @@ pub(super) fn identify(
     Ok((group.as_str().into(), member.into()))
 }
 
-/// The leader and its epoch, if the error says that it is another broker; notes it in `leaders`.
+/// The current leader and its epoch, if `code` is NOT_LEADER_OR_FOLLOWER. Also adds the leader to `leaders`.
 pub(super) fn new_leader(
     parts: &Parts,
     place: Place,
@@ -116,7 +116,8 @@ pub(super) fn new_leader(
 
 type Parsed = Vec<(Range<Offset>, Ack)>;
 
-/// Reads batches of first offset, last offset and types: one for all, or one for each. `None` if they are malformed.
+/// Parses acknowledgement batches: first offset, last offset, and either one type for the batch or one per offset.
+/// Returns `None` if they are malformed.
 pub(super) fn parse<'a>(
     batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
     renews: bool,
@@ -142,11 +143,11 @@ pub(super) fn parse<'a>(
 
 type Awaited = (Arc<Queue>, Revision);
 
-/// The acknowledgements of one request, on their way to the share coordinators.
+/// The acknowledgements of one request, while the share coordinators persist them.
 #[derive(Default)]
 pub(super) struct Acks {
     partitions: Vec<(Place, Result<Option<Awaited>, Refusal>)>,
-    /// Of a session that has ended.
+    /// The writes that release the records of a closed session.
     releases: Vec<Awaited>,
 }
 
@@ -161,8 +162,7 @@ impl Acks {
     ) {
         let queues = &parts.coordinators.shares.queues;
         let take = || {
-            let text =
-                "acknowledgements must be in order, and have one type or one for each offset";
+            let text = "acknowledgement batches must be in offset order and have either one type or one type per offset";
             let acks = acks.ok_or_else(|| Refusal::with_text(ErrorCode::InvalidRequest, text))?;
             ctx.check_topic_at(&parts.node, Some(place.0), "")?;
             if acks.is_empty() {
@@ -176,16 +176,16 @@ impl Acks {
         self.partitions.push((place, take()));
     }
 
-    /// Releases the member's other records, if this is its last request.
+    /// Releases the member's remaining records if this request closes its session.
     pub(super) fn end_session(&mut self, parts: &Parts, id: &(Group, Member), epoch: i32) {
         if epoch == Sessions::LAST {
             self.releases = parts.coordinators.shares.queues.end_session(id);
         }
     }
 
-    /// After an error the acknowledgements may still count.
+    /// Waits until the acknowledgements are persisted. They may still take effect after an error.
     pub(super) async fn results(self, parts: &Parts) -> Vec<(Place, Result<(), Refusal>)> {
-        // Long enough for another broker to become the share coordinator.
+        // Long enough for a share coordinator failover.
         let deadline = Instant::now() + parts.node.config.load().shares.write_timeout * 3;
         let stored = async |(queue, revision): Awaited| {
             let stored = timeout_at(deadline, queue.stored(revision)).await;

@@ -1,6 +1,6 @@
-//! ShareFetch (78): takes a member's acknowledgements, and locks the next records of its session's partitions for it.
+//! ShareFetch (78): applies a member's acknowledgements and acquires the next records from its session's partitions.
 //!
-//! Acquired records are not divided by the request's batch size: a member acknowledges any range of them.
+//! Acquired records are not split by the request's batch size, because a member may acknowledge any range of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::{millis, oversight, refused, told};
 use crate::parts::{Parts, endpoints_of};
 use crate::request::{Reply, RequestContext};
 
-/// A session is ended if it has more partitions that do not exist.
+/// A session is closed if it has more unknown or unauthorized partitions than this.
 const UNKNOWN_MAX: usize = 1000;
 
 pub(crate) fn handle(
@@ -42,7 +42,7 @@ pub(crate) fn handle(
                 fetch.queues.iter().filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
             let on_disk = Vec::from_iter(on_disk);
             if on_disk.is_empty() {
-                // The order of a connection's requests holds for what is there already.
+                // Acquire available records right away, to preserve the order of the connection's requests.
                 fetch.deliver(!patience.is_zero());
             }
             Reply::later(async move {
@@ -55,7 +55,7 @@ pub(crate) fn handle(
                 fetch.finish(acks, deadline).await
             })
         }
-        // The member would ask again at once.
+        // Delay the error, or the member would retry immediately.
         Err(refusal) if refusal.code == ErrorCode::ShareSessionLimitReached => {
             Reply::later(async move {
                 sleep(patience).await;
@@ -83,9 +83,9 @@ struct Fetch {
     min_bytes: usize,
     max_bytes: usize,
     queues: Vec<(Place, Arc<Queue>)>,
-    /// The partitions that the request names, and those with records or an error.
+    /// Results for the partitions listed in the request, and for those with records or an error.
     answers: BTreeMap<Place, PartitionData>,
-    /// Whether there is something to send.
+    /// Whether the response is ready to send.
     is_done: bool,
 }
 
@@ -108,7 +108,9 @@ fn session(
     let invalid = |text| Err(Refusal::with_text(ErrorCode::InvalidRequest, text));
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if request.is_renew_ack && limits != [0; 4] {
-        return invalid("a request that renews locks fetches nothing, so its limits must be 0");
+        return invalid(
+            "a lock renewal request fetches no records, so its byte, record and wait limits must be 0",
+        );
     }
     let mut sessions = parts.coordinators.shares.queues.sessions.lock();
     match request.share_session_epoch {
@@ -173,7 +175,7 @@ impl Fetch {
             if UNKNOWN_MAX < unknown {
                 queues.end_session(&fetch.id);
                 let text =
-                    "the session has more than 1,000 partitions that are unknown or forbidden";
+                    "the share session has more than 1,000 unknown or unauthorized partitions";
                 return Err(Refusal::with_text(ErrorCode::InvalidRequest, text));
             }
         }
@@ -191,7 +193,7 @@ impl Fetch {
         Ok((fetch, acks))
     }
 
-    /// Takes records from the queues, up to the request's limits.
+    /// Acquires records from the share-partitions, up to the request's limits.
     fn deliver(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
         let (config, now) =
@@ -233,7 +235,7 @@ impl Fetch {
             (records, acquired.into_iter().map(wire).collect());
     }
 
-    /// The member chooses how long it waits, and may have lost a permission meanwhile.
+    /// The member controls the wait time, and its permissions may have been revoked meanwhile.
     fn authorize_again(&mut self) {
         if !self.ctx.rights.are_limited() {
             return;
@@ -248,7 +250,7 @@ impl Fetch {
         }
     }
 
-    /// The session may end while the fetch waits, and would not release what it gets afterwards.
+    /// The session may close while the fetch waits; records acquired after that would not be released.
     fn is_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
             && self.parts.coordinators.shares.queues.sessions.lock().has(&self.id)
@@ -261,7 +263,7 @@ impl Fetch {
         while may_wait && goes_on(&self) {
             let wait = Wait::new(1);
             self.queues.iter().for_each(|(_, queue)| queue.wake_at_change(&wait));
-            // Records may have come before the registration.
+            // Records may have arrived before the registration.
             self.deliver(true);
             may_wait = self.is_done || timeout_at(deadline, wait.done()).await.is_ok();
             if !self.is_done {

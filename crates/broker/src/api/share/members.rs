@@ -44,7 +44,7 @@ pub(crate) fn heartbeat(
     Reply::later(async move {
         let (beat, work) = match answer.await {
             Ok(ShareResponse::Heartbeat(beat, work)) => (beat, work),
-            Ok(_) => unreachable!("a heartbeat was asked"),
+            Ok(_) => unreachable!("expected a Heartbeat response"),
             Err(refusal) => return refused!(ShareGroupHeartbeatResponse, refusal),
         };
         if !work.partitions.is_empty() {
@@ -89,13 +89,13 @@ fn check(
     Err(Refusal::with_text(ErrorCode::InvalidRequest, mistake))
 }
 
-/// The next heartbeat tries again what fails here.
+/// Initializes share-partition state. The next heartbeat retries any failures.
 async fn initialize(parts: Arc<Parts>, group: GroupId, work: StateWork) {
     need_topic(&parts);
     let failed = parts.coordinators.shares.initialize(&group, work, |_, _| None).await;
     if let Some((.., refusal)) = failed.iter().flatten().next() {
         let (code, why) = (refusal.code, refusal.text());
-        tracing::warn!(%group, %code, why, "partitions of a share group have no state yet, and are not assigned");
+        tracing::warn!(%group, %code, why, "failed to initialize share-partition state; the affected partitions are not assigned yet");
     }
 }
 
@@ -129,7 +129,7 @@ async fn describe_one(
     let ShareResponse::Described(group) =
         parts.coordinators.groups.ask_share(&id.into(), ShareRequest::Describe).await?
     else {
-        unreachable!("a description was asked")
+        unreachable!("expected a Described response")
     };
     group
         .members

@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92), at the group's
-//! coordinator, which asks the share coordinators.
+//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92). The group coordinator
+//! handles them by calling the share coordinators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::request::{Reply, RequestContext};
 
 type Key = (TopicId, PartitionIndex);
 
-/// The id of a topic that exists and that the client has the right to.
+/// Authorizes a topic and returns its id; fails if it does not exist.
 fn find_topic(parts: &Parts, ctx: &RequestContext, name: &str) -> Result<TopicId, Refusal> {
     ctx.check_topic(name)?;
     Ok(parts.node.image.load().topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.id)
@@ -60,7 +60,7 @@ fn set_of(keys: impl Iterator<Item = Key>) -> PartitionSet {
 async fn work(parts: &Parts, group: &GroupId, request: ShareRequest) -> Result<StateWork, Refusal> {
     match parts.coordinators.groups.ask_share(group, request).await? {
         ShareResponse::Work(work) => Ok(work),
-        _ => unreachable!("work was asked for"),
+        _ => unreachable!("expected a Work response"),
     }
 }
 
@@ -127,7 +127,7 @@ async fn describe_group(
     let topics = named.into_iter().map(|(id, topic_name, indexes)| {
         let partition = |partition_index| {
             let key = find_partition(parts, &id, partition_index);
-            // As in Kafka, a partition that does not exist has no offset, and no error.
+            // As in Kafka, an unknown partition has no offset and no error.
             let state = match &key {
                 Err(refusal) if refusal.code == ErrorCode::TopicAuthorizationFailed => {
                     Err(refusal.clone())
@@ -150,7 +150,7 @@ async fn describe_group(
     Ok(topics.collect())
 }
 
-/// The lag is what lies between start offset and `end` and has not been delivered to its end.
+/// The lag is the number of records between the start offset and `end` whose delivery is not complete.
 fn described(
     partition_index: i32,
     state: Result<Stored, Refusal>,
@@ -173,7 +173,7 @@ fn described(
     }
 }
 
-/// The high watermarks of these partitions, as far as their leaders answer.
+/// The high watermarks of these partitions, except those whose leader does not respond.
 async fn log_ends(parts: &Parts, partitions: &PartitionSet) -> BTreeMap<Key, Offset> {
     let mut requests: BTreeMap<(NodeId, TopicId), ListOffsetsTopic> = BTreeMap::new();
     for (id, indexes) in partitions {
@@ -291,7 +291,7 @@ pub(crate) fn delete(
         let none = || {
             Err(Refusal::with_text(
                 ErrorCode::UnknownTopicOrPartition,
-                "the group has no offsets of this topic",
+                "the group has no offsets for this topic",
             ))
         };
         let topics = topics.into_iter().map(|(id, topic_name)| {

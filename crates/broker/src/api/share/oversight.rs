@@ -1,5 +1,5 @@
-//! Ottla's own use of ShareFetch and ShareAcknowledge, with the session epoch -2: an administrator looks at the records
-//! in flight, or takes one from the member that holds it. `docs/formats/share.md` has the fields.
+//! Ottla's admin extension of ShareFetch and ShareAcknowledge, selected by session epoch -2: lists in-flight records,
+//! or releases or rejects a record that a member holds. `docs/formats/share.md` describes the fields.
 
 use std::sync::Arc;
 
@@ -20,10 +20,11 @@ use super::{refused, told};
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
-/// No session of Kafka has it, so Kafka's brokers refuse these requests and do nothing.
+/// Never a valid session epoch in Kafka, so Kafka brokers reject these requests without side effects.
 pub(super) const EPOCH: i32 = -2;
 
-/// A session for one request, which keeps the group's queues loaded even if it has no members.
+/// A share session that lasts for one request. It keeps the group's share-partitions loaded even if the group has no
+/// members.
 struct Visit {
     parts: Arc<Parts>,
     ctx: RequestContext,
@@ -39,7 +40,7 @@ impl Visit {
     ) -> Result<Self, Refusal> {
         let member = Str::from(crate::api::join_group::random_uuid().to_string());
         let (id, config) = (identify(parts, ctx, group, Some(&member))?, parts.node.config.load());
-        // A broker that is full of members must still be looked after.
+        // Admin requests must work even when the broker has reached its session limit.
         parts.coordinators.shares.queues.sessions.lock().open(
             &id,
             ctx.connection.id,
@@ -114,7 +115,8 @@ pub(super) fn overrule(
     request: ShareAcknowledgeRequest,
 ) -> Reply<ShareAcknowledgeResponse> {
     let asked = Visit::begin(parts, ctx, request.group_id.as_ref()).and_then(|visit| {
-        let text = "an administrator releases or rejects one range of one partition";
+        let text =
+            "an admin request must release or reject exactly one offset range of one partition";
         Ok((
             visit,
             one_range(&request)

@@ -1,4 +1,4 @@
-//! The five requests of other brokers to this one's share coordinators: InitializeShareGroupState (83) to
+//! The five inter-broker requests to this broker's share coordinators: InitializeShareGroupState (83) to
 //! ReadShareGroupStateSummary (87).
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use super::told;
 use crate::parts::Parts;
 use crate::request::{Reply, RequestContext};
 
-/// A handler. `ask` makes the core's request of a partition's data; the fields after it are those that its result has
-/// beside the error.
+/// Defines a handler. `$ask` builds the coordinator request from a partition's data; the fields after it are the
+/// result's fields other than the error.
 macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {

@@ -1,7 +1,7 @@
-//! `ottla acl explain`: whether a user may do something, by which rule, and what would have to change.
+//! `ottla acl explain`: whether a user is authorized for an operation, by which rule, and how to allow it.
 //!
-//! It decides with the brokers' own code (`ottla_auth::Authorizer`) from what the brokers tell: their ACLs, and as much of
-//! their configuration as the caller may read.
+//! Runs the brokers' authorizer (`ottla_auth::Authorizer`) locally on their ACLs and on the broker configs that the
+//! caller is allowed to read.
 
 use std::net::IpAddr;
 
@@ -25,15 +25,15 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla acl explain`.
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// The user: alice, or User:alice
+    /// User, as alice or User:alice
     #[arg(value_name = "USER")]
     user: String,
-    /// What the user wants to do: read, write, create, delete, alter, describe, ...
+    /// Operation to check: read, write, create, delete, alter, describe, ...
     #[arg(value_name = "OPERATION", value_parser = operation)]
     operation: Operation,
     #[command(flatten)]
     resource: ResourceArgs,
-    /// The address that the user comes from; without it only ACLs for all addresses count
+    /// Client address; if omitted, only ACLs for all hosts are considered
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
 }
@@ -41,27 +41,27 @@ pub(crate) struct ExplainArgs {
 const SUPER_USERS: &str = "super.users";
 const ALLOWS_WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 
-/// What is asked.
+/// The access to check.
 struct Question {
     principal: Principal,
     operation: Operation,
     resource_type: ResourceType,
     name: String,
-    /// `*` stands for no particular one.
+    /// `*` means no specific host.
     host: String,
 }
 
-/// What the brokers tell.
+/// The ACLs and authorizer configs fetched from the brokers.
 #[derive(Default)]
 struct Facts {
     acls: Vec<Acl>,
-    /// `None` if the caller may not read it.
+    /// `None` if the caller is not allowed to read this config.
     super_users: Option<Vec<Principal>>,
-    /// `None` if the caller may not read it.
+    /// `None` if the caller is not allowed to read this config.
     allows_without_acl: Option<bool>,
 }
 
-/// The answer.
+/// The command's output.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Explanation {
@@ -71,13 +71,13 @@ struct Explanation {
     resource: String,
     host: String,
     allowed: bool,
-    /// Which kind of rule decides.
+    /// The kind of rule that determined the result.
     reason: &'static str,
-    /// The ACLs that decide: one that allows it, or all that deny it.
+    /// The deciding ACLs: one that allows the access, or all that deny it.
     acls: Vec<Rule>,
-    /// What to type for the user to be allowed.
+    /// Commands that would allow the access.
     commands: Vec<String>,
-    /// What the answer leaves out.
+    /// Caveats about what was not taken into account.
     notes: Vec<String>,
 }
 
@@ -108,7 +108,7 @@ pub(super) async fn run(
     terminal.print(&explanation)
 }
 
-/// The ACLs that may decide.
+/// Fetches the ACLs that may affect the decision.
 async fn acls(admin: &Admin, question: &Question) -> Result<Vec<Acl>, ClientError> {
     let mut found = Vec::new();
     for (resource_type, name) in question.resources() {
@@ -123,7 +123,7 @@ async fn acls(admin: &Admin, question: &Question) -> Result<Vec<Acl>, ClientErro
     Ok(found)
 }
 
-/// `super.users` and `allow.everyone.if.no.acl.found` of a broker, as far as it tells them.
+/// Fetches a broker's `super.users` and `allow.everyone.if.no.acl.found`; each is `None` if it cannot be read.
 async fn settings(admin: &Admin) -> Result<(Option<Vec<Principal>>, Option<bool>), Failure> {
     let metadata = admin.client().metadata(Some(&[]), false).await?;
     let Some(broker) = metadata.brokers.first() else { return Ok((None, None)) };
@@ -134,7 +134,7 @@ async fn settings(admin: &Admin) -> Result<(Option<Vec<Principal>>, Option<bool>
         Err(error) if error.code().is_some() => return Ok((None, None)),
         Err(error) => return Err(error.into()),
     };
-    // A key that is not set is missing, and one that is hidden has no value.
+    // An unset key is absent; a hidden key is present without a value.
     let value = |key: &str| match configs.iter().find(|config| config.name == key) {
         None => Some(String::new()),
         Some(config) => config.value.clone(),
@@ -154,7 +154,7 @@ impl Question {
         Action { operation: *operation, resource_type: *resource_type, name }
     }
 
-    /// Resources whose ACLs count; without a name it is all of a type.
+    /// The resources whose ACLs apply; a name of `None` means all resources of that type.
     fn resources(&self) -> Vec<(ResourceType, Option<&str>)> {
         let own = (self.resource_type, Some(self.name.as_str()));
         match (self.operation, self.resource_type) {
@@ -166,8 +166,8 @@ impl Question {
         }
     }
 
-    /// As brokers decide: who may create topics in the cluster may create this one, and who may write to some topic may do
-    /// so idempotently.
+    /// Decides as brokers do: Create on the cluster allows creating any topic, and Write on any topic implies
+    /// IdempotentWrite.
     fn decide<'a>(&self, authorizer: &'a Authorizer) -> Decision<'a> {
         let own = authorizer.authorize(self.client(), self.action());
         if own.is_allowed() {
@@ -220,8 +220,7 @@ impl Question {
             explanation.notes.extend(unseen(&hidden));
         }
         if has_hosts {
-            let note =
-                "ACLs for single addresses are left out; --host ADDRESS counts those for one.";
+            let note = "Host-specific ACLs were ignored; use --host ADDRESS to include them.";
             explanation.notes.push(note.to_owned());
         }
         explanation
@@ -242,31 +241,31 @@ impl Question {
         }
     }
 
-    /// Whether there are ACLs for this user that count only for an address.
+    /// Whether this user has host-specific ACLs that are ignored because no host was specified.
     fn leaves_out(&self, acls: &[Acl]) -> bool {
         let is_own = |acl: &&Acl| acl.principal == self.principal || acl.principal.is_everyone();
         self.host == WILDCARD && acls.iter().filter(is_own).any(|acl| acl.host != WILDCARD)
     }
 }
 
-/// What is said of keys that the brokers hide from the caller.
+/// The note about config keys that the brokers hide from the caller.
 fn unseen(keys: &[(bool, &str)]) -> Option<String> {
     let hidden: Vec<_> = keys.iter().filter(|(hidden, _)| *hidden).map(|(_, key)| *key).collect();
     (!hidden.is_empty()).then(|| {
         format!(
-            "It may be allowed by {} all the same, which the brokers do not show you: look into their server.properties. Ottla \
-             shows it to users who may describe-configs of the cluster.",
+            "Access may still be allowed by {}, which the brokers do not expose to you: check their \
+             server.properties. On Ottla, reading these configs requires describe-configs on the cluster.",
             hidden.join(" or ")
         )
     })
 }
 
-/// An operation as people type it: `describe-configs`.
+/// The command-line name of an operation, such as `describe-configs`.
 fn word(operation: Operation) -> String {
     operation.name().to_lowercase().replace('_', "-")
 }
 
-/// The command that makes an ACL, or removes it.
+/// The command line that grants or revokes an ACL.
 fn command(verb: &str, acl: &Acl) -> String {
     let (kind, name) = (acl.principal.kind(), acl.principal.name());
     let is_plain = kind == Principal::USER_TYPE && !name.contains(':') && !name.starts_with('-');
@@ -275,7 +274,7 @@ fn command(verb: &str, acl: &Acl) -> String {
         ResourceType::Cluster => "--cluster".to_owned(),
         other => {
             let option = other.name().to_lowercase().replace('_', "-");
-            // A name may begin like an option.
+            // A name that starts with `-` would be parsed as an option.
             let gap = if acl.resource_name.starts_with('-') { '=' } else { ' ' };
             format!("--{option}{gap}{}", quoted(&acl.resource_name))
         }
@@ -296,7 +295,7 @@ fn command(verb: &str, acl: &Acl) -> String {
 impl Render for Explanation {
     fn text(&self, text: &mut Text) {
         let Self { principal, operation, resource, .. } = self;
-        let verdict = if self.allowed { "Allowed" } else { "Refused" };
+        let verdict = if self.allowed { "Allowed" } else { "Denied" };
         let resource = match self.resource_type {
             "CLUSTER" => "the cluster".to_owned(),
             kind => format!("{} {resource}", kind.to_lowercase().replace('_', " ")),
@@ -305,17 +304,17 @@ impl Render for Explanation {
             if self.host == WILDCARD { String::new() } else { format!(" from {}", self.host) };
         text.line(format!("{verdict}: {principal}, {operation} on {resource}{from}."));
         text.line(match self.reason {
-            "super user" => "The user is in super.users of the brokers.".to_owned(),
+            "super user" => "The user is listed in the brokers' super.users.".to_owned(),
             "no authorizer" => {
-                "The brokers have no authorizer (authorizer.class.name): every client may do everything.".to_owned()
+                "The brokers have no authorizer (authorizer.class.name), so all operations are allowed.".to_owned()
             }
             "no ACL is for it" => {
-                format!("No ACL is for {resource}, and {ALLOWS_WITHOUT_ACL} is true.")
+                format!("No ACL matches {resource}, and {ALLOWS_WITHOUT_ACL} is true.")
             }
             "no ACL allows it" => "No ACL allows it.".to_owned(),
             _ if self.allowed => "This ACL allows it:".to_owned(),
-            _ if self.acls.len() == 1 => "This ACL denies it, whatever others allow:".to_owned(),
-            _ => "These ACLs deny it, whatever others allow:".to_owned(),
+            _ if self.acls.len() == 1 => "This ACL denies it, overriding any ACL that allows it:".to_owned(),
+            _ => "These ACLs deny it, overriding any ACL that allows it:".to_owned(),
         });
         if !self.acls.is_empty() {
             let mut table = Table::new(Rule::HEADER);
@@ -342,9 +341,9 @@ mod tests {
     use crate::commands::acl::AclCommand;
     use crate::output::render;
 
-    /// The ACL that a command is about.
+    /// Parses a `grant` or `revoke` command line into its ACL.
     fn typed(line: &str) -> Acl {
-        // What a shell makes of it, as far as these tests need it.
+        // Minimal shell word splitting, enough for these tests.
         let words = line.split(' ').map(|word| word.replace('\'', ""));
         match Cli::from_arguments(words).unwrap().command {
             Some(Command::Acl(AclCommand::Grant(args) | AclCommand::Revoke(args))) => {
@@ -378,8 +377,8 @@ mod tests {
         assert_eq!(
             render(&refused, OutputFormat::Text, false).unwrap(),
             "\
-Refused: User:ada, read on topic orders.
-This ACL denies it, whatever others allow:
+Denied: User:ada, read on topic orders.
+This ACL denies it, overriding any ACL that allows it:
 
 PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN   HOST
 User:*     deny        all        topic     ord   prefixed  *
@@ -388,9 +387,8 @@ To allow it:
   ottla acl revoke '*' all --topic ord --prefixed --deny
   ottla acl grant ada read --topic orders
 
-It may be allowed by super.users or allow.everyone.if.no.acl.found all the same, which the brokers do not show you: look \
-into their server.properties. Ottla shows it to users who may describe-configs of the cluster.
-ACLs for single addresses are left out; --host ADDRESS counts those for one.
+Access may still be allowed by super.users or allow.everyone.if.no.acl.found, which the brokers do not expose to you: check their server.properties. On Ottla, reading these configs requires describe-configs on the cluster.
+Host-specific ACLs were ignored; use --host ADDRESS to include them.
 "
         );
     }

@@ -1,7 +1,7 @@
-//! `ottla cluster health`: problems of the cluster, and how to fix them.
+//! `ottla cluster health`: reports cluster problems and how to fix them.
 //!
-//! The state is read first; the findings are a pure function of it. `ottla doctor` checks whether clients can
-//! use the cluster from here.
+//! The cluster state is fetched first; the findings are a pure function of that state. `ottla doctor` checks whether
+//! clients can use the cluster from this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,32 +19,32 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
-/// A follower of the metadata log that was last caught up longer ago than this lags.
+/// A metadata log follower counts as lagging if it has not caught up for this long.
 const LAG_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of names in a line of text.
+/// Maximum number of names listed on one line.
 const NAMES_MAX: usize = 8;
 
-/// The state of the cluster, on which the findings are based.
+/// The cluster state from which the findings are derived.
 #[derive(Debug, Default)]
 struct Picture {
     metadata: ClusterMetadata,
     /// Registered brokers, including fenced ones.
     brokers: Vec<Node>,
     moving: BTreeMap<TopicPartition, Reassignment>,
-    /// `min.insync.replicas` of topics with replicas that are out of sync.
+    /// `min.insync.replicas` of each topic with out-of-sync replicas.
     min_isr: BTreeMap<String, usize>,
-    /// For partitions without a leader: the replicas that have all committed records.
+    /// The eligible leader replicas (those with all committed records) of each leaderless partition.
     eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
-    /// The quorum, or why it could not be described.
+    /// The quorum, or the error from describing it.
     quorum: Option<Result<QuorumDescription, String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Severity {
-    /// The cluster works, but the next failure may stop a part of it.
+    /// The cluster works, but another failure may cause a partial outage.
     Warning,
-    /// A part of the cluster does not work.
+    /// Part of the cluster is unavailable.
     Failed,
 }
 
@@ -54,7 +54,7 @@ struct Finding {
     severity: Severity,
     detail: String,
     advice: String,
-    /// The partitions, brokers or controllers that it is about.
+    /// The affected partitions, brokers or controllers.
     affected: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ impl Render for Health {
         let partitions = counted(self.partitions, "partition");
         let moving = match self.moving {
             0 => String::new(),
-            moving => format!(", {moving} being moved"),
+            moving => format!(", {moving} being reassigned"),
         };
         let verdict = if self.healthy { "healthy" } else { "not healthy" };
         text.line(format!("{verdict}: {brokers}, {topics}, {partitions}{moving}"));
@@ -117,7 +117,7 @@ async fn look(admin: &Admin) -> Result<Picture, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
     let mut picture =
         Picture { brokers: admin.describe_cluster().await?.brokers, ..Picture::default() };
-    // Without a controller, moves cannot be listed either; the finding about the quorum gives the reason.
+    // Listing reassignments fails without an active controller; the quorum finding reports that.
     picture.moving = reassignments(admin).await.unwrap_or_default();
     picture.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
     for topic in &metadata.topics {
@@ -126,7 +126,7 @@ async fn look(admin: &Admin) -> Result<Picture, Failure> {
             picture.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
         }
         if topic.partitions.iter().any(|one| one.leader.is_none()) {
-            // Older brokers do not support this request; the advice is less specific then.
+            // Older brokers do not support this request, in which case the advice is less specific.
             let eligible = admin.eligible_leaders(&topic.name).await.unwrap_or_default();
             let named = |(index, ids)| (TopicPartition::new(topic.name.as_str(), index), ids);
             picture.eligible.extend(eligible.into_iter().map(named));
@@ -136,7 +136,7 @@ async fn look(admin: &Admin) -> Result<Picture, Failure> {
     Ok(picture)
 }
 
-/// A topic's `min.insync.replicas`; 0 if it was deleted since it was listed.
+/// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.
 pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientError> {
     let resource = ConfigResource::new(ResourceType::Topic, topic);
     let configs =
@@ -149,7 +149,7 @@ pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientE
     Ok(configs.first().and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1))
 }
 
-/// The findings, the most severe first.
+/// The findings, most severe first.
 fn findings(picture: &Picture) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(picture.quorum.as_ref().and_then(no_majority));
@@ -165,7 +165,7 @@ fn findings(picture: &Picture) -> Vec<Finding> {
     findings
 }
 
-/// Names of the partitions for which `is_it` is true.
+/// The partitions that match `is_it`.
 fn partitions<'p>(
     picture: &'p Picture,
     is_it: impl Fn(&TopicPartition, &PartitionMetadata) -> bool + 'p,
@@ -192,15 +192,15 @@ fn ids(ids: &BTreeSet<NodeId>) -> String {
 fn no_majority(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
     let why = match quorum {
         Ok(quorum) if quorum.leader.is_some() => return None,
-        Ok(_) => "it has no leader",
+        Ok(_) => "the quorum has no leader",
         Err(error) => error,
     };
     Some(Finding {
         problem: "no_controller",
         severity: Severity::Failed,
         detail: format!("no active controller ({why})"),
-        advice: "Start controllers until more than half of them run and reach each other. Until then no \
-        topic can be created and no leader elected; partitions with a leader still work."
+        advice: "Start controllers until a majority are running and can reach each other. Until then, topics cannot \
+             be created and leaders cannot be elected; partitions that have a leader still work."
             .to_owned(),
         affected: Vec::new(),
     })
@@ -220,20 +220,23 @@ fn offline(picture: &Picture) -> Option<Finding> {
     let (running, down): (BTreeSet<_>, BTreeSet<_>) = wanted.into_iter().partition(is_live);
     let mut advice = String::new();
     if !down.is_empty() {
-        advice +=
-            &format!("Start {} for the partitions that wait for an eligible replica. ", ids(&down));
+        advice += &format!(
+            "Start {} for the partitions that are waiting for an eligible replica. ",
+            ids(&down)
+        );
     }
     if !running.is_empty() {
         advice += &format!(
-            "An eligible replica is offline on {}; search the log there for `offline`. ",
+            "An eligible replica is offline on {}; search the broker log for `offline`. ",
             ids(&running)
         );
     }
     if lost {
         advice.push_str(
-            "Some have no eligible replica: start the brokers of all replicas, and check their logs for \
-            `offline`. Only if those are lost for good, `ottla partition elect --unclean` elects the \
-            longest live log; records that it lacks are lost.",
+            "Some partitions have no eligible replica: start all brokers that host their replicas, and search \
+             the broker logs for `offline`. Only if those replicas are permanently lost, run `ottla partition \
+             elect --unclean` to elect the live replica with the longest log; any records missing from that log \
+             are lost.",
         );
     }
     (!offline.is_empty()).then(|| Finding {
@@ -255,11 +258,11 @@ fn under_min_isr(picture: &Picture) -> Option<Finding> {
         problem: "under_min_isr",
         severity: Severity::Failed,
         detail: format!(
-            "{} with fewer replicas in sync than min.insync.replicas",
+            "{} with fewer in-sync replicas than min.insync.replicas",
             counted(under.len(), "partition")
         ),
-        advice: "Writes with acks=all fail there. Repair or start the brokers that lag or are \
-        down; the next lines name them."
+        advice: "Produce requests with acks=all fail on these partitions. Repair or start the lagging or stopped \
+             brokers listed below."
             .to_owned(),
         affected: under,
     })
@@ -277,9 +280,9 @@ fn under_replicated(picture: &Picture) -> Option<Finding> {
     (!under.is_empty()).then(|| Finding {
         problem: "under_replicated",
         severity: Severity::Warning,
-        detail: format!("{} with replicas that are not in sync", counted(under.len(), "partition")),
+        detail: format!("{} with out-of-sync replicas", counted(under.len(), "partition")),
         advice: format!(
-            "Look after {}: if it runs, its log says what keeps it back; if not, start it.",
+            "Check {}: start any broker that is down; otherwise see its log for why it is lagging.",
             ids(&missing)
         ),
         affected: names(under.into_iter().map(|(of, _)| of)),
@@ -291,15 +294,15 @@ fn fenced(picture: &Picture) -> Option<Finding> {
     (!fenced.is_empty()).then(|| Finding {
         problem: "fenced_brokers",
         severity: Severity::Warning,
-        detail: format!("{} registered but not alive", counted(fenced.len(), "broker")),
-        advice: "Start it. If it never comes back, `ottla broker drain ID` gives its replicas to others \
-        and `ottla broker unregister ID` takes it out."
+        detail: format!("{} registered but fenced", counted(fenced.len(), "broker")),
+        advice: "Start the broker. If it is gone for good, reassign its replicas with `ottla broker drain ID` and \
+             remove it with `ottla broker unregister ID`."
             .to_owned(),
         affected: names(fenced.into_iter().map(|node| node.id)),
     })
 }
 
-/// Finds moves to brokers that are down, which cannot end.
+/// Finds reassignments that cannot complete because a target broker is down.
 fn stuck(picture: &Picture) -> Option<Finding> {
     let live = |id: &NodeId| picture.metadata.broker(*id).is_some();
     let stuck: Vec<&Reassignment> =
@@ -310,22 +313,22 @@ fn stuck(picture: &Picture) -> Option<Finding> {
         problem: "stuck_reassignments",
         severity: Severity::Warning,
         detail: format!(
-            "{} being moved to a broker that is down",
+            "{} being reassigned to a broker that is down",
             counted(stuck.len(), "partition")
         ),
         advice: format!(
-            "Start {}, or cancel the move with `ottla partition move TOPIC --cancel`.",
+            "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
             ids(&down)
         ),
         affected: names(stuck.into_iter().map(|moving| &moving.partition)),
     })
 }
 
-/// Finds controllers that lag or are down, and brokers that lag. Brokers that are down have their own finding. Brokers
-/// that are not registered are ignored: the leader still lists them for some minutes.
+/// Finds controllers that are lagging or down, and brokers that are lagging. Brokers that are down have a separate
+/// finding. Unregistered brokers are ignored: the leader keeps listing them for a few minutes.
 fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Finding> {
     let all = || quorum.voters.iter().chain(&quorum.observers);
-    // The leader's time: its own last fetch is always now.
+    // Use the leader's clock: it reports the current time as its own last fetch time.
     let now = all().filter_map(|replica| replica.last_fetch).max()?;
     let behind = |replica: &&QuorumReplica| {
         let since = |then: ottla_types::Timestamp| now.0.saturating_sub(then.0);
@@ -343,11 +346,11 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
     let left = spare.saturating_sub(voters.len());
     let advice = match voters.len() {
         0 => {
-            "These brokers learn of new topics and leaders late; look in their logs for the reason."
+            "These brokers see new topics and leader changes late; check their logs for the cause."
                 .to_owned()
         }
         _ => format!(
-            "Start the controllers that are down. {} more may fail before nothing can be decided.",
+            "Start the controllers that are down. {} more may fail before the quorum loses its majority.",
             if left == 0 { "None".to_owned() } else { left.to_string() }
         ),
     };
@@ -355,10 +358,12 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
         problem: "lagging_metadata",
         severity: Severity::Warning,
         detail: match (voters.len(), observers.len()) {
-            (voters, 0) => format!("{} behind with the metadata", counted(voters, "controller")),
-            (0, others) => format!("{} behind with the metadata", counted(others, "broker")),
+            (voters, 0) => {
+                format!("{} lagging behind the metadata log", counted(voters, "controller"))
+            }
+            (0, others) => format!("{} lagging behind the metadata log", counted(others, "broker")),
             (voters, others) => format!(
-                "{} and {} behind with the metadata",
+                "{} and {} lagging behind the metadata log",
                 counted(voters, "controller"),
                 counted(others, "broker")
             ),
@@ -379,8 +384,8 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Brokers 1, 2 and 3, of which `live` are not fenced, and a topic with these partitions: each its leader,
-    /// replicas and ISR. min.insync.replicas is 2.
+    /// Builds a state with brokers 1, 2 and 3, of which `live` are unfenced, and one topic whose partitions are given
+    /// as (leader, replicas, ISR). min.insync.replicas is 2.
     fn picture(live: &[u32], topic: &[(Option<u32>, &[u32], &[u32])]) -> Picture {
         let mut picture = Picture::default();
         for id in nodes(&[1, 2, 3]) {
@@ -474,6 +479,6 @@ mod tests {
         whole.quorum = Some(Ok(quorum));
         assert_eq!(findings(&whole)[0].problem, "no_controller");
         whole.quorum = Some(Err("no answer".to_owned()));
-        check(&whole, &[("no_controller", "", "more than half")]);
+        check(&whole, &[("no_controller", "", "a majority")]);
     }
 }

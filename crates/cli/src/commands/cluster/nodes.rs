@@ -1,4 +1,4 @@
-//! Brokers and controllers as one list of nodes, and a connection of its own to each.
+//! Lists brokers and controllers as one set of nodes, and connects directly to each.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,12 @@ pub(super) struct Member {
     pub(super) is_broker: bool,
     pub(super) is_voter: bool,
     pub(super) leads: bool,
-    /// A broker's address for clients, else the controller's own; quorums of old releases do not name that.
+    /// The broker's client address, or else the controller's address. `None` if the quorum does not report it, as in
+    /// old releases.
     pub(super) address: Option<HostPort>,
 }
 
-/// All registered brokers and all voters, by id.
+/// All registered brokers and all voters, sorted by ID.
 pub(super) async fn members(admin: &Admin) -> Result<Vec<Member>, ClientError> {
     let quorum = admin.describe_quorum().await?;
     let mut all = BTreeMap::new();
@@ -41,7 +42,7 @@ pub(super) async fn members(admin: &Admin) -> Result<Vec<Member>, ClientError> {
 }
 
 impl Member {
-    /// As `process.roles` writes them.
+    /// The node's roles in `process.roles` format.
     pub(super) fn roles(&self) -> &'static str {
         match (self.is_broker, self.is_voter) {
             (true, true) => "broker,controller",
@@ -50,9 +51,9 @@ impl Member {
         }
     }
 
-    /// A new connection with the client's login. Listeners of controllers are often closed to clients.
+    /// Opens a new connection with the client's credentials. Controller listeners are often closed to clients.
     pub(super) async fn connect(&self, admin: &Admin) -> Result<Connection, String> {
-        let address = self.address.clone().ok_or("the quorum does not name its address")?;
+        let address = self.address.clone().ok_or("the quorum does not report its address")?;
         Connection::open(address, &admin.client().options().connection)
             .await
             .map_err(|error| error.to_string())

@@ -1,7 +1,8 @@
-//! `ottla cluster roll`: restarts every node with a command of the operator, one at a time, the quorum's leader last.
+//! `ottla cluster roll`: a rolling restart that runs an operator-supplied command for each node in turn, the quorum
+//! leader last.
 //!
-//! A node counts as restarted when a connection that was opened before has ended and a new one is answered. So the command may
-//! return at once, and one that does nothing is noticed.
+//! A node counts as restarted once a connection opened beforehand has closed and a new connection succeeds. The command
+//! may therefore return immediately, and a command that does nothing is detected.
 
 mod progress;
 mod safety;
@@ -24,16 +25,16 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla cluster roll`.
 #[derive(Debug, Args)]
 pub(crate) struct RollArgs {
-    /// Shell command that restarts one node; it gets $OTTLA_NODE_ID, $OTTLA_NODE_HOST and $OTTLA_NODE_ROLES
+    /// Shell command that restarts one node; runs with $OTTLA_NODE_ID, $OTTLA_NODE_HOST and $OTTLA_NODE_ROLES set
     #[arg(long, value_name = "COMMAND")]
     command: Option<String>,
-    /// File that remembers the nodes that are done, so that an interrupted roll goes on; removed at the end
+    /// File that records the restarted nodes so that an interrupted roll can resume; deleted on completion
     #[arg(long, value_name = "FILE", default_value = "ottla-roll.json")]
     state: PathBuf,
-    /// Longest wait for a node to stop, to come back, or to catch up, in seconds
+    /// Maximum time to wait for a node to stop, start or catch up, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 1800)]
     wait: u64,
-    /// Goes on although a restart stops partitions or the quorum, because they have too few replicas
+    /// Proceed even if partitions or the quorum have too few replicas to stay available during a restart
     #[arg(long)]
     allow_downtime: bool,
 }
@@ -60,7 +61,7 @@ impl TableRow for Step {
 }
 
 struct Roll {
-    /// Of each wait, in seconds.
+    /// Timeout for each wait, in seconds.
     limit: u64,
     admin: Admin,
     terminal: Terminal,
@@ -73,21 +74,21 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let mut progress = Progress::read(&args.state, admin.describe_cluster().await?.id)?;
     let mut all = in_order(admin, &progress).await?;
-    // The broker that the user has named is restarted too.
+    // Bootstrap from all brokers, because the one that the user specified is restarted too.
     let roll = Roll { limit: args.wait, admin: asking(admin, &all), terminal };
     let downtime = safety::downtime(admin, &all).await?;
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
         terminal.print(&steps(&all, &progress))?;
-        // Long enough for every voter to be heard of.
+        // Long enough for every voter to fetch from the leader.
         let waited = Roll { limit: 3, ..roll }.wait_in_sync(admin).await;
-        waited.map_err(|failure| failure.with_hint("Do not restart a node now."))?;
-        terminal.say("All nodes are in sync. With --command they are restarted in this order.");
+        waited.map_err(|failure| failure.with_hint("It is not safe to restart a node now."))?;
+        terminal.say("All nodes are in sync. Pass --command to restart them in this order.");
         return Ok(Exit::Ok);
     };
     if let Some(text) = downtime.filter(|_| !args.allow_downtime) {
         return Err(Failure::new(Exit::Conflict, text)
-            .with_hint("Add replicas, or accept that with --allow-downtime."));
+            .with_hint("Add replicas, or pass --allow-downtime to proceed anyway."));
     }
     progress.write(&args.state)?;
     roll.wait_in_sync(&roll.admin).await?;
@@ -103,23 +104,24 @@ pub(super) async fn run(
         progress.done.push(node.id.0);
         progress.write(&args.state)?;
         if node.is_broker {
-            // Other brokers may not have heard of the restart yet, and still call the node in sync.
+            // Other brokers may not have seen the restart yet, and may still report the node as in sync.
             roll.wait_in_sync(&asking(admin, std::slice::from_ref(node))).await?;
         }
         roll.wait_in_sync(&roll.admin).await?;
         all = in_order(&roll.admin, &progress).await?;
     }
-    // The last broker leads nothing now.
+    // The broker that was restarted last leads no partitions now.
     if let Err(error) = roll.admin.elect_leaders(Election::Preferred, None).await {
         terminal.warn(format!(
-            "leaders were not balanced again, `ottla partition elect` does it: {error}"
+            "preferred leader election failed; run `ottla partition elect` to retry: {error}"
         ));
     }
     std::fs::remove_file(&args.state)?;
     terminal.print(&steps(&all, &progress)).map(|()| Exit::Ok)
 }
 
-/// Nodes that are done, then brokers, then controllers, and their leader last: so the quorum elects once.
+/// The nodes in restart order: those already restarted, then brokers, then controllers, and the quorum leader last, so
+/// that only one election is needed.
 async fn in_order(admin: &Admin, progress: &Progress) -> Result<Vec<Member>, ClientError> {
     let mut all = members(admin).await?;
     let turn =
@@ -138,7 +140,7 @@ fn steps(all: &[Member], progress: &Progress) -> Vec<Step> {
     all.iter().map(step).collect()
 }
 
-/// A client with the same login that begins at the brokers among these nodes.
+/// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
 fn asking(admin: &Admin, nodes: &[Member]) -> Admin {
     let mut options = admin.client().options().clone();
     options.bootstrap = nodes
@@ -155,7 +157,7 @@ impl Roll {
         let before = node.connect(&self.admin).await;
         if let Err(why) = &before {
             self.terminal.warn(format!(
-                "node {id} cannot be watched, so the command must not end before its restart: {why}"
+                "cannot monitor node {id}, so the command must not exit until the node has restarted: {why}"
             ));
         }
         execute(node, command).await?;
@@ -166,7 +168,7 @@ impl Roll {
             node.connect(&self.admin)
                 .await
                 .map(drop)
-                .map_err(|why| format!("node {id} is not back: {why}"))
+                .map_err(|why| format!("node {id} has not come back up: {why}"))
         })
         .await
     }
@@ -176,7 +178,7 @@ impl Roll {
         self.wait(async || safety::check(admin, &mut since).await).await
     }
 
-    /// Repeats `check` until it passes, and says every five seconds why it does not.
+    /// Polls `check` until it passes or the timeout expires, printing the reason for the wait every five seconds.
     async fn wait(
         &self,
         mut check: impl AsyncFnMut() -> Result<(), String>,
@@ -184,15 +186,18 @@ impl Roll {
         let (begun, mut told) = (Instant::now(), Instant::now());
         while let Err(why) = check().await {
             if self.limit <= begun.elapsed().as_secs() {
-                return Err(Failure::new(Exit::Unhealthy, format!("after {} s {why}", self.limit))
-                    .with_hint(RESUME));
+                return Err(Failure::new(
+                    Exit::Unhealthy,
+                    format!("timed out after {} s: {why}", self.limit),
+                )
+                .with_hint(RESUME));
             }
             if Duration::from_secs(5) <= told.elapsed() {
                 self.terminal
                     .say(format!("      waiting for {} s: {why}", begun.elapsed().as_secs()));
                 told = Instant::now();
             }
-            // Each check reads the metadata of all partitions, so long waits ask less often.
+            // Each check fetches the metadata of all partitions, so back off during long waits.
             tokio::time::sleep(
                 (begun.elapsed() / 10).clamp(Duration::from_millis(100), Duration::from_secs(3)),
             )
@@ -203,14 +208,15 @@ impl Roll {
 }
 
 const RESUME: &str =
-    "No further node was restarted. Remove the cause; the same command goes on from here.";
+    "No further nodes were restarted. Fix the problem, then run the same command to resume.";
 
-/// The request also keeps the node from closing the connection as idle.
+/// Checks the connection with a request, which also keeps the node from closing it as idle.
 async fn is_open(connection: &Connection) -> bool {
     connection.send_capped(&ApiVersionsRequest::default(), 0, Duration::from_secs(30)).await.is_ok()
 }
 
-/// What the cluster says of a node reaches the shell as variables, never as part of its command.
+/// Runs the restart command. Node details come from the cluster, so they are passed as environment variables and never
+/// interpolated into the command.
 async fn execute(node: &Member, command: &str) -> Result<(), Failure> {
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdout(std::io::stderr());
@@ -222,6 +228,9 @@ async fn execute(node: &Member, command: &str) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
     }
-    Err(Failure::new(Exit::Failed, format!("the command for node {} ended with {status}", node.id))
-        .with_hint(RESUME))
+    Err(Failure::new(
+        Exit::Failed,
+        format!("the restart command for node {} failed with {status}", node.id),
+    )
+    .with_hint(RESUME))
 }

@@ -1,6 +1,7 @@
-//! `ottla cluster upgrade`: which release each node runs, and the feature levels that turn new abilities on.
+//! `ottla cluster upgrade`: the release that each node runs, and the feature levels that enable new functionality.
 //!
-//! What is shown here comes from the nodes that answer. The controller decides, by the registrations of all.
+//! The output is based on the nodes that respond. The controller makes the final decision, based on the registrations
+//! of all nodes.
 
 use std::collections::BTreeMap;
 
@@ -19,19 +20,19 @@ use crate::terminal::Terminal;
 /// Commands of `ottla cluster upgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Shows each node's release, what finalizing would turn on, and which nodes it waits for
+    /// Show each node's release, the features that finalizing would enable, and the nodes that block them
     Status,
-    /// Turns on the features of a release, once every node has them
+    /// Enable the features of a release once every node supports them
     Finalize {
-        /// Release of Kafka whose features are wanted, such as 4.1; the newest by default
+        /// Kafka release whose feature levels to use, such as 4.1; defaults to the latest
         #[arg(long, value_name = "VERSION", value_parser = release)]
         to: Option<MetadataVersion>,
         #[command(flatten)]
         how: Consent,
     },
-    /// Goes back to the features of an older release, or says what stands in the way
+    /// Downgrade to the feature levels of an older release, or report what prevents it
     Downgrade {
-        /// Release of Kafka whose features are wanted, such as 4.1
+        /// Kafka release whose feature levels to use, such as 4.1
         #[arg(long, value_name = "VERSION", value_parser = release)]
         to: MetadataVersion,
         #[command(flatten)]
@@ -39,13 +40,13 @@ pub(crate) enum UpgradeCommand {
     },
 }
 
-/// Whether the change is made.
+/// The dry-run and confirmation options.
 #[derive(Debug, Args)]
 pub(crate) struct Consent {
-    /// Checks whether the command would succeed, and changes nothing
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Does not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -54,7 +55,7 @@ fn release(text: &str) -> Result<MetadataVersion, String> {
     let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
     let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
     found.ok_or_else(|| {
-        format!("this ottla knows the releases {} to {}", oldest.release(), newest.release())
+        format!("supported releases are {} to {}", oldest.release(), newest.release())
     })
 }
 
@@ -65,9 +66,9 @@ struct NodeStatus {
     id: u32,
     roles: &'static str,
     software: Option<String>,
-    /// Lowest and highest level of each feature.
+    /// Minimum and maximum supported level of each feature.
     supports: BTreeMap<String, (i16, i16)>,
-    /// Why the node could not be asked.
+    /// The error if the node could not be queried.
     error: Option<String>,
 }
 
@@ -77,7 +78,7 @@ struct Change {
     from: i16,
     to: i16,
     effect: String,
-    /// Whether records are written in another format, which rules out the way down.
+    /// Whether the change affects the metadata record format, which rules out a downgrade.
     irreversible: bool,
     /// Nodes that do not support the level.
     waits_for: Vec<u32>,
@@ -97,7 +98,7 @@ fn shown(feature: &str, level: i16) -> String {
 
 impl Render for Status {
     fn text(&self, text: &mut Text) {
-        let mut table = Table::new(&["node", "roles", "software", "knows up to"]);
+        let mut table = Table::new(&["node", "roles", "software", "supports up to"]);
         for node in &self.nodes {
             let newest =
                 node.supports.get(METADATA_VERSION).map(|range| shown(METADATA_VERSION, range.1));
@@ -112,7 +113,7 @@ impl Render for Status {
         for (id, error) in
             self.nodes.iter().filter_map(|node| Some((node.id, node.error.as_ref()?)))
         {
-            text.line(format!("Node {id} could not be asked: {error}"));
+            text.line(format!("Failed to query node {id}: {error}"));
         }
         text.gap();
         if self.changes.is_empty() {
@@ -120,7 +121,7 @@ impl Render for Status {
                 self.levels.get(METADATA_VERSION).map(|level| shown(METADATA_VERSION, *level));
             return text.line(format!("Nothing to change: metadata.version is {}.", maybe(level)));
         }
-        let mut table = Table::new(&["feature", "now", "then", "waits for", "reversible", "for"]);
+        let mut table = Table::new(&["feature", "now", "then", "blocked by", "reversible", "for"]);
         for Change { feature, from, to, effect, irreversible, waits_for } in &self.changes {
             let back = if *irreversible { "no" } else { "yes" };
             table.row([
@@ -167,12 +168,12 @@ pub(super) async fn run(
     let wanted: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
     admin.update_features(&wanted, direction, true).await?;
     if consent.dry_run {
-        terminal.say("The controller would accept this. Nothing was changed.");
+        terminal.say("The controller would accept this change. Nothing was changed.");
         return Ok(());
     }
     terminal.confirm(consent.yes, "Change these feature levels?")?;
     admin.update_features(&wanted, direction, false).await?;
-    terminal.say("The feature levels are changed.");
+    terminal.say("Feature levels updated.");
     Ok(())
 }
 
@@ -191,7 +192,8 @@ async fn ask(admin: &Admin, member: &Member) -> NodeStatus {
     status
 }
 
-/// `None` if the client may not read the node's configs. Kafka's protocol has no other place for a broker's version.
+/// The node's software name and version, or `None` if the client is not allowed to read its configs. The Kafka protocol
+/// exposes a broker's version nowhere else.
 async fn software(connection: &Connection, member: &Member) -> Option<String> {
     let resources = vec![DescribeConfigsResource {
         resource_type: ResourceType::Broker.code(),
@@ -201,15 +203,15 @@ async fn software(connection: &Connection, member: &Member) -> Option<String> {
     let answer =
         connection.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?;
     let configs = &answer.results.first().filter(|result| result.error_code == 0)?.configs;
-    // Kafka hides the values of keys that it does not know.
+    // Kafka hides the values of unknown keys.
     let value =
         |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
-    // The first release does not tell its version.
+    // The first release does not report its version.
     let version = value("ottla.version").or_else(|| value("ottla.durability").map(|_| "0.1.0"));
     Some(version.map_or_else(|| "Apache Kafka".to_owned(), |version| format!("Ottla {version}")))
 }
 
-/// What differs from the levels that a new cluster of this release gets.
+/// The changes needed to reach the default feature levels of `release`.
 fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> Vec<Change> {
     let change = |feature, to, effect: String, irreversible| {
         let lacks = |node: &&NodeStatus| {
@@ -239,12 +241,12 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
     )];
     for feature in Feature::ALL {
         let effect = match feature {
-            // It needs other settings on every node, so it is a step of its own (docs/quorum.md).
+            // Requires config changes on every node, so it is a separate procedure (docs/quorum.md).
             Feature::Kraft => continue,
-            Feature::Transaction => "transactions that cannot hang (KIP-890)",
+            Feature::Transaction => "protection against hanging transactions (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
-            Feature::EligibleLeaderReplicas => "safe leaders after unclean stops (KIP-966)",
-            // Dead letter queues are turned on by hand, and stay on.
+            Feature::EligibleLeaderReplicas => "eligible leader replicas (KIP-966)",
+            // Dead letter queues (level 2) are enabled manually; leave them enabled.
             Feature::Share
                 if levels.get(feature.name()) == Some(&2) && release == MetadataVersion::LATEST =>
             {
@@ -259,19 +261,19 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
     all
 }
 
-/// What the metadata can hold at one of two versions only.
+/// Lists the metadata capabilities that only one of the two versions supports.
 fn abilities(one: MetadataVersion, other: MetadataVersion) -> String {
     let differs = |has: fn(MetadataVersion) -> bool, name| (has(one) != has(other)).then_some(name);
     let names = [
         differs(MetadataVersion::scram, "SCRAM users"),
         differs(MetadataVersion::delegation_tokens, "delegation tokens"),
-        differs(MetadataVersion::controller_registration, "registered controllers"),
-        differs(MetadataVersion::directories, "several log directories"),
-        differs(MetadataVersion::eligible_leader_replicas, "eligible leaders"),
+        differs(MetadataVersion::controller_registration, "controller registration"),
+        differs(MetadataVersion::directories, "multiple log directories"),
+        differs(MetadataVersion::eligible_leader_replicas, "eligible leader replicas"),
         differs(MetadataVersion::cordoned_directories, "cordoned directories"),
     ];
     let names: Vec<_> = names.into_iter().flatten().collect();
-    if names.is_empty() { "newer requests among nodes".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "newer inter-node request versions".to_owned() } else { names.join(", ") }
 }
 
 impl Change {
@@ -284,10 +286,11 @@ impl Change {
                 .find(|older| !older.formats_differ(now))
                 .unwrap_or(now);
             let text = format!(
-                "{feature} cannot go back to {to}: since {lowest} the metadata has records in a newer format"
+                "cannot downgrade {feature} to {to}: since {lowest} the metadata log uses a newer record format"
             );
             return Err(Failure::new(Exit::Conflict, text).with_hint(format!(
-                "The lowest possible level is {lowest}. `ottla cluster features --downgrade` turns single features off."
+                "The lowest possible level is {lowest}. Use `ottla cluster features --downgrade` to disable \
+                 individual features."
             )));
         }
         if self.waits_for.is_empty() {
@@ -295,12 +298,12 @@ impl Change {
         }
         let text = format!("{feature} {to} is not supported by node {}", list(&self.waits_for));
         Err(Failure::new(Exit::Conflict, text).with_hint(
-            "Upgrade every node first (`ottla cluster roll`), or name another release with --to.",
+            "Upgrade every node first (`ottla cluster roll`), or choose another release with --to.",
         ))
     }
 }
 
-/// The controller would turn the protocol off under its members.
+/// Fails if any group uses the consumer protocol, which the controller would disable even with active members.
 async fn check_groups(admin: &Admin) -> Result<(), Failure> {
     let groups = admin.list_groups().await?.into_iter();
     let using = groups
@@ -311,7 +314,7 @@ async fn check_groups(admin: &Admin) -> Result<(), Failure> {
     }
     let text = format!("group.version 0 would stop the members of these groups: {}", list(&using));
     Err(Failure::new(Exit::Conflict, text)
-        .with_hint("Start them with group.protocol=classic first."))
+        .with_hint("Restart them with group.protocol=classic first."))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Checks the certificates of a node's listeners by its configuration, whether it runs or not.
+//! Checks the certificates configured for a node's listeners. The node need not be running.
 
 use std::io::ErrorKind;
 
@@ -12,14 +12,14 @@ use crate::exit::with_causes;
 
 const CHECK: &str = "certificates";
 
-/// A certificate, and where clients see it.
+/// A listener's TLS settings and advertised host.
 struct Shown<'a> {
     listener: &'a str,
     tls: &'a TlsConfig,
     revocation: RevocationConfig,
-    /// The host that clients are told.
+    /// The advertised host.
     host: Option<&'a str>,
-    /// Whether other nodes connect there, with the same settings.
+    /// Whether other nodes connect to this listener, using the same TLS settings.
     between_nodes: bool,
 }
 
@@ -59,7 +59,7 @@ impl Shown<'_> {
             Err(TlsError::Unreadable { place, source })
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
-                let detail = format!("{}: this user may not read {place}", self.listener);
+                let detail = format!("{}: permission denied reading {place}", self.listener);
                 report.advise(
                     CHECK,
                     Verdict::Skipped,
@@ -73,7 +73,7 @@ impl Shown<'_> {
                     CHECK,
                     Verdict::Failed,
                     detail,
-                    "The node does not start with it: correct the file, or the ssl.* keys.",
+                    "The node will not start: fix the file or the ssl.* configs.",
                 );
             }
         }
@@ -81,7 +81,7 @@ impl Shown<'_> {
 
     fn judge(&self, tls: &ServerTls, settings: &TlsSettings, now: WallTime, report: &mut Report) {
         const RENEW: &str =
-            "Put a new one in the place of the old file: a running node reads it within a minute.";
+            "Replace the file with a new certificate; a running node reloads it within a minute.";
         for crl in tls.crls().iter().filter(|crl| crl.next_update().is_none_or(|it| it < now)) {
             let detail = format!("{}: the CRL of {} has expired", self.listener, crl.issuer());
             let advice = "All certificates of this CA are rejected: replace the file in ottla.ssl.crl.location.";
@@ -91,10 +91,10 @@ impl Shown<'_> {
         let (listener, days) = (self.listener, own.days_left(now));
         let what = format!("{listener}: the certificate of {}", own.name);
         if days < 0 {
-            let detail = format!("{what} has expired, {} days ago", -days - 1);
-            report.advise(CHECK, Verdict::Failed, detail, format!("Clients refuse it. {RENEW}"));
+            let detail = format!("{what} expired {} days ago", -days - 1);
+            report.advise(CHECK, Verdict::Failed, detail, format!("Clients reject it. {RENEW}"));
         } else if now < own.begins {
-            let advice = "Check this machine's clock, or use the old certificate until then.";
+            let advice = "Check this machine's clock, or keep the old certificate until the new one is valid.";
             report.advise(CHECK, Verdict::Failed, format!("{what} is not valid yet"), advice);
         } else if days < RENEWAL_DAYS {
             report.advise(CHECK, Verdict::Warning, format!("{what} expires in {days} days"), RENEW);
@@ -104,11 +104,11 @@ impl Shown<'_> {
         if let Some(host) = self.host.filter(|host| !tls.is_for_host(host)) {
             let names =
                 if own.hosts.is_empty() { "no host".to_owned() } else { own.hosts.join(", ") };
-            // With that setting empty, the clients of this cluster may leave out the check too.
+            // If hostname verification is disabled on the node, the cluster's clients may skip it too.
             let verdict = if settings.verify_host { Verdict::Failed } else { Verdict::Warning };
-            let detail = format!("{what} is not for {host}, the address that clients are told");
+            let detail = format!("{what} is not valid for the advertised host {host}");
             let advice = format!(
-                "It is for {names}: make one that names {host}, or correct advertised.listeners."
+                "It is valid for {names}: issue a certificate that includes {host}, or fix advertised.listeners."
             );
             report.advise(CHECK, verdict, detail, advice);
         }
@@ -118,7 +118,8 @@ impl Shown<'_> {
         {
             let advice = match error.to_string().contains("UnknownIssuer") {
                 true => {
-                    "Other nodes have the same trust store and refuse this one: add its authority to ssl.truststore.location."
+                    "Other nodes use the same trust store and will reject this certificate: add its CA to \
+                     ssl.truststore.location."
                 }
                 false => {
                     "Other nodes reject this certificate for the same reason; see docs/certificates.md."

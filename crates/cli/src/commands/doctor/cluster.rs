@@ -1,4 +1,4 @@
-//! A cluster, as its clients see it from here.
+//! Checks a cluster as a client on this machine sees it.
 
 use std::time::SystemTime;
 
@@ -12,12 +12,12 @@ use ottla_types::Timestamp;
 use super::node::LocalNode;
 use super::{Report, Verdict, endpoint, leaders, who_listens};
 
-/// Adds findings about the cluster; stops at a failure that the later checks depend on.
-/// Returns whether a broker answered.
+/// Adds findings about the cluster, stopping at the first failure that later checks depend on. Returns whether a broker
+/// responded.
 pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &mut Report) -> bool {
     let connection = match admin.client().bootstrap().await {
         Ok(connection) => connection,
-        // Without the error's hint, which is to run `ottla doctor`. The caller probes the address next.
+        // Omit the error's hint, which suggests running `ottla doctor`. The caller probes the address next.
         Err(error @ ClientError::Call(_)) => {
             report.add("bootstrap", Verdict::Failed, error.to_string());
             return false;
@@ -28,7 +28,7 @@ pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &m
         }
     };
     let apis = connection.offered().api_keys.len();
-    report.add("bootstrap", Verdict::Ok, format!("{} offers {apis} APIs", connection.address()));
+    report.add("bootstrap", Verdict::Ok, format!("{} supports {apis} APIs", connection.address()));
     let metadata = match admin.client().metadata(None, false).await {
         Ok(metadata) => metadata,
         Err(error) => {
@@ -41,8 +41,8 @@ pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &m
             "metadata",
             Verdict::Failed,
             "no broker is registered and unfenced",
-            "Look in the broker's log for why it cannot register; `ottla quorum describe` shows whether \
-            the controllers have a leader.",
+            "Check the broker's log for why it cannot register; `ottla quorum describe` shows whether the \
+             quorum has a leader.",
         );
         return true;
     }
@@ -76,14 +76,14 @@ fn cluster(port: u16, metadata: &ClusterMetadata, local: Option<&LocalNode>, rep
         report.advise(
             "metadata",
             Verdict::Failed,
-            format!("the broker that answers is of cluster {id}, the directories are of {own}"),
+            format!("the responding broker belongs to cluster {id}, but the log directories belong to cluster {own}"),
             format!("{} Stop it, or set another port in `listeners`.", who_listens(port)),
         );
     }
 }
 
-/// Checks the advertised address of a broker. A common mistake: the bootstrap address works, the advertised ones do
-/// not.
+/// Checks a broker's advertised address. A common mistake is a working bootstrap address with unreachable advertised
+/// addresses.
 async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, report: &mut Report) {
     const CHECK: &str = "advertised listener";
     if ["0.0.0.0", "::"].contains(&node.address.host.as_str()) {
@@ -91,7 +91,7 @@ async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, repo
             CHECK,
             Verdict::Failed,
             format!("broker {} advertises {}", node.id, node.address),
-            "Clients cannot connect to this address, it means all interfaces: set advertised.listeners.",
+            "Clients cannot connect to a wildcard address: set advertised.listeners.",
         );
         return;
     }
@@ -109,18 +109,17 @@ async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, repo
             CHECK,
             Verdict::Failed,
             format!(
-                "broker {} tells its clients to connect to {}, where from here a broker of \
-                 cluster {} answers",
+                "broker {} advertises {}, but from this machine that address reaches a broker of cluster {}",
                 node.id,
                 node.address,
                 there.as_deref().unwrap_or("unknown")
             ),
-            "Set advertised.listeners to an address that leads to this broker from the machines of all \
-            clients; localhost is each client's own machine.",
+            "Set advertised.listeners to an address at which all clients can reach this broker; localhost \
+             resolves to each client's own machine.",
         );
         return;
     }
-    let detail = format!("broker {} at {} can be reached", node.id, node.address);
+    let detail = format!("broker {} is reachable at {}", node.id, node.address);
     report.add(CHECK, Verdict::Ok, detail);
 }
 
@@ -138,25 +137,23 @@ fn partitions(metadata: &ClusterMetadata, report: &mut Report) {
         _ => Verdict::Failed,
     };
     let detail = format!(
-        "{all} in all, {leaderless} without a leader, {under} not fully in sync, {offline} with \
-         offline replicas"
+        "{all} total, {leaderless} without a leader, {under} under-replicated, {offline} with offline replicas"
     );
     if verdict == Verdict::Ok {
         return report.add("partitions", verdict, detail);
     }
-    let advice = "`ottla topic describe` shows which brokers they need; start those, or look into \
-                  their logs.";
+    let advice = "Run `ottla topic describe` to see the affected brokers, then start them or check their logs.";
     report.advise("partitions", verdict, detail, advice);
 }
 
-/// Checks that the offsets topic exists or can be created: its default of three replicas does not fit one broker, and
-/// without the topic no group works.
+/// Checks that the offsets topic exists or can be created. Its default replication factor of 3 cannot be met with one
+/// broker, and no group works without the topic.
 async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut Report) {
     const CHECK: &str = "internal topics";
     const TOPIC: &str = "__consumer_offsets";
     const KEY: &str = "offsets.topic.replication.factor";
     if metadata.topics.iter().any(|topic| topic.name == TOPIC) {
-        return report.add(CHECK, Verdict::Ok, format!("{TOPIC} is there"));
+        return report.add(CHECK, Verdict::Ok, format!("{TOPIC} exists"));
     }
     let Some(node) = metadata.brokers.first() else { return };
     let broker = ConfigResource::new(ResourceType::Broker, node.id.to_string());
@@ -172,7 +169,7 @@ async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut
     let Some(replicas) = value else { return };
     let brokers = metadata.brokers.len();
     let detail = format!(
-        "{TOPIC} is made for the first group, with {} on {}",
+        "{TOPIC} will be created on first use, with {} on {}",
         counted(replicas, "replica"),
         counted(brokers, "broker")
     );
@@ -202,7 +199,7 @@ async fn quorum(admin: &Admin, report: &mut Report) {
             "metadata quorum",
             Verdict::Failed,
             "no leader",
-            "A majority of the voters must run and reach each other; `ottla quorum describe` \
+            "A majority of the voters must be running and able to reach each other; `ottla quorum describe` \
              lists them.",
         );
     };
@@ -216,7 +213,7 @@ async fn quorum(admin: &Admin, report: &mut Report) {
     clock(&quorum, asked, answered, report);
 }
 
-/// Compares clocks: the quorum's leader reports its own time as the time at which it was last caught up.
+/// Checks for clock skew. The quorum leader reports its current time as its own last caught-up time.
 fn clock(quorum: &QuorumDescription, asked: SystemTime, answered: SystemTime, report: &mut Report) {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let Some((id, theirs)) = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)))
@@ -226,23 +223,23 @@ fn clock(quorum: &QuorumDescription, asked: SystemTime, answered: SystemTime, re
     let Timestamp(theirs) = theirs;
     let (verdict, ahead_ms) = judge_clock(millis(asked), theirs, millis(answered));
     if verdict == Verdict::Ok {
-        let detail = format!("this machine's and that of node {id} agree");
+        let detail = format!("this machine is in sync with node {id}");
         return report.add("clock", Verdict::Ok, detail);
     }
     let direction = if 0 < ahead_ms { "ahead of" } else { "behind" };
     let by = ahead_ms.unsigned_abs() / 1000;
-    let detail = format!("that of node {id} is {by} s {direction} this machine's");
+    let detail = format!("node {id} is {by} s {direction} this machine");
     report.advise(
         "clock",
         verdict,
         detail,
-        "Synchronize both with NTP (chrony, systemd-timesyncd): retention and offsets by time depend on \
-        clocks, and records of a client whose clock is an hour ahead are refused.",
+        "Synchronize both with NTP (chrony, systemd-timesyncd): retention and timestamp lookups depend on the \
+         clock, and records from a client whose clock is an hour ahead are rejected.",
     );
 }
 
-/// Judges a clock that showed `theirs` at some time between `asked` and `answered`. Returns how far it is ahead, in
-/// milliseconds.
+/// Rates a remote clock that read `theirs` at some time between `asked` and `answered`. Also returns how far ahead it
+/// is, in milliseconds.
 fn judge_clock(asked: i64, theirs: i64, answered: i64) -> (Verdict, i64) {
     let ahead = theirs.saturating_sub(theirs.clamp(asked, answered.max(asked)));
     let verdict = match ahead.unsigned_abs() {
@@ -258,7 +255,7 @@ fn millis(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Clocks that are synchronized by NTP differ by milliseconds.
+/// Clocks synchronized with NTP differ by only milliseconds.
 const CLOCK_WARNED_MS: u64 = 2_000;
 const CLOCK_FAILED_MS: u64 = 60_000;
 
@@ -266,7 +263,7 @@ async fn log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
     const CHECK: &str = "log directories";
     let dirs = match admin.describe_log_dirs(node.id).await {
         Ok(dirs) => dirs,
-        // Already reported as an address that cannot be reached.
+        // Already reported as an unreachable address.
         Err(ClientError::Advertised { .. }) => return,
         Err(error) => return report.fail(CHECK, &error),
     };
@@ -277,8 +274,8 @@ async fn log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
                 CHECK,
                 Verdict::Failed,
                 format!("{what}: {error}"),
-                "Its disk failed and its partitions are offline: repair it and restart the \
-                 broker; the broker's log says what happened.",
+                "The disk failed and its partitions are offline: repair it and restart the broker. See the \
+                 broker's log for details.",
             ),
             (None, Some((usable, total))) => report.space(what, usable, total),
             (None, None) => report.add(CHECK, Verdict::Ok, format!("{what}: free space unknown")),
@@ -286,7 +283,7 @@ async fn log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
     }
 }
 
-/// Checks the limit on open files of a broker on this machine.
+/// Checks the open file limit of a broker on this machine.
 async fn open_files(node: &Node, report: &mut Report) {
     const CHECK: &str = "open files";
     if !endpoint::leads_here(&node.address).await {
@@ -314,8 +311,8 @@ async fn open_files(node: &Node, report: &mut Report) {
             CHECK,
             verdict,
             detail,
-            "Every connection and every partition in use needs open files. Raise the limit where the \
-             broker is started: ulimit -n 100000, LimitNOFILE=100000 in a systemd unit, --ulimit nofile=100000 for docker.",
+            "Every connection and active partition needs file descriptors. Raise the broker's limit: ulimit -n \
+             100000, LimitNOFILE=100000 in a systemd unit, or --ulimit nofile=100000 for Docker.",
         ),
     }
 }
@@ -328,7 +325,7 @@ fn judge_files(open: u64, max: Option<u64>) -> Verdict {
     }
 }
 
-/// Limits on open files that are too low: a few hundred clients and partitions need more than 1024.
+/// Open file limits below these values are too low: a few hundred clients and partitions need more than 1024.
 const FILES_FAILED: u64 = 1024;
 const FILES_WARNED: u64 = 4096;
 

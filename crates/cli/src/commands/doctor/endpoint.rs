@@ -1,6 +1,6 @@
-//! Finds out which process listens at an address that does not answer as a Kafka broker, and what it speaks.
+//! Identifies the process and protocol at an address that does not respond as a Kafka broker.
 //!
-//! The probes are a TLS ClientHello and an HTTP request for `/`, sent only to a service that did not answer as Kafka.
+//! The probes are a TLS ClientHello and an HTTP request for `/`. They are sent only after a Kafka request has failed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use tokio::time::timeout;
 
 use super::{Report, Verdict};
 
-/// Time limit of a probe.
+/// Timeout of each probe.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Adds a finding about the service that listens at an address.
 pub(super) async fn examine(address: &HostPort, report: &mut Report) {
     let Some(stream) = connect(address).await else {
         if is_loopback(address) {
-            let detail = format!("nothing listens on port {} of this machine", address.port);
-            let advice = "`ottla server FILE` starts a node, `ottla dev` a throw-away one; \
-                          `listeners` of its configuration says which port is its own.";
+            let detail = format!("nothing is listening on port {} of this machine", address.port);
+            let advice = "Start a node with `ottla server FILE`, or a throwaway one with `ottla dev`; the `listeners` \
+                 config sets its port.";
             report.advise("port", Verdict::Failed, detail, advice);
         }
         return;
@@ -33,26 +33,26 @@ pub(super) async fn examine(address: &HostPort, report: &mut Report) {
     report.advise("port", Verdict::Failed, format!("{address} {what}"), format!("{who}{advice}"));
 }
 
-/// A sentence that names the process which listens on a port of this machine.
+/// A sentence that names the process listening on a local port.
 pub fn who_listens(port: u16) -> String {
     let Ok(Some(holder)) = ottla_sys::port_holder(port) else {
-        return format!("Another process has port {port}.");
+        return format!("Port {port} is in use by another process.");
     };
     match holder.process {
-        Some((pid, name)) => format!("Process {pid} ({name}) listens on port {port}."),
+        Some((pid, name)) => format!("Process {pid} ({name}) is listening on port {port}."),
         None => format!(
-            "A process of user {} listens on port {port}; `ss -ltnp` as that user or root names it.",
+            "A process of user {} is listening on port {port}; run `ss -ltnp` as that user or root to identify it.",
             holder.user
         ),
     }
 }
 
-/// Whether an address belongs to this machine; not recognised behind NAT or a proxy.
+/// Whether an address belongs to this machine. Returns false behind NAT or a proxy.
 pub(super) async fn leads_here(address: &HostPort) -> bool {
     connect(address).await.is_some_and(|stream| is_local(&stream))
 }
 
-/// Whether a connection leads to this machine: its local and remote address are the same then.
+/// Whether the peer is this machine, that is, the local and remote IP addresses are equal.
 fn is_local(stream: &TcpStream) -> bool {
     let ip = |address: std::io::Result<SocketAddr>| address.ok().map(|address| address.ip());
     let peer = ip(stream.peer_addr());
@@ -69,16 +69,16 @@ async fn connect(address: &HostPort) -> Option<TcpStream> {
     timeout(PATIENCE, connecting).await.ok()?.ok()
 }
 
-/// The kind of a service, by its answers.
+/// The kind of service, as inferred from its responses.
 #[derive(Debug, PartialEq, Eq)]
 enum Service {
     Tls,
     Http,
-    /// Anything else that answers, with the beginning of its answer.
+    /// Any other service that responds, with the start of its response.
     Other(String),
-    /// It closes the connection.
+    /// Closes the connection without responding.
     Closes,
-    /// It accepts the connection and does not answer.
+    /// Accepts the connection but never responds.
     Silent,
 }
 
@@ -86,31 +86,32 @@ impl Service {
     fn describe(&self) -> (String, &'static str) {
         match self {
             Self::Tls => (
-                "speaks TLS".to_owned(),
-                "Pass a file with security.protocol=SSL or SASL_SSL and the trust store as --command-config, or in OTTLA_CLIENT_CONFIG. If you have, one side rejects the other's certificate.",
+                "uses TLS".to_owned(),
+                "Pass a file with security.protocol=SSL or SASL_SSL and the trust store via --command-config or \
+                 OTTLA_CLIENT_CONFIG. If you already did, one side is rejecting the other's certificate.",
             ),
             Self::Http => (
                 "is an HTTP server, not a Kafka broker".to_owned(),
                 "Use the broker's port, or stop that process and start the broker.",
             ),
             Self::Other(begins) => (
-                format!("is not a Kafka broker; it says {begins:?}"),
+                format!("is not a Kafka broker; it responded with {begins:?}"),
                 "Use the broker's port, or stop that process and start the broker.",
             ),
             Self::Closes => (
                 "accepts connections and closes them".to_owned(),
-                "The cause may be a TLS listener, a limit on connections, or a proxy whose broker is down; \
-                 the broker's log says more.",
+                "Possible causes are a TLS listener, a connection limit, or a proxy whose broker is down; check \
+                 the broker's log.",
             ),
             Self::Silent => (
-                "accepts connections and says nothing".to_owned(),
-                "The process hangs or is stopped, or is not a Kafka broker; its log says more.",
+                "accepts connections but does not respond".to_owned(),
+                "The process is hung or suspended, or is not a Kafka broker; check its log.",
             ),
         }
     }
 }
 
-/// Identifies a service by its answer to a TLS ClientHello, and if there is none, to an HTTP request.
+/// Identifies a service by its response to a TLS ClientHello or, failing that, to an HTTP request.
 async fn identify(address: &HostPort) -> Service {
     let first = probe(address, &client_hello()).await;
     match classify(&first) {
@@ -125,7 +126,7 @@ async fn identify(address: &HostPort) -> Service {
     }
 }
 
-/// The first bytes of an answer; `None` if there was none in time.
+/// Sends `greeting` and returns the first bytes of the response, or `None` on timeout.
 async fn probe(address: &HostPort, greeting: &[u8]) -> Option<Vec<u8>> {
     let mut stream = connect(address).await?;
     let mut answer = vec![0; 64];
@@ -143,7 +144,7 @@ fn classify(answer: &Option<Vec<u8>>) -> Service {
     match answer.as_deref() {
         None => Service::Silent,
         Some([]) => Service::Closes,
-        // A record of a handshake or an alert, of any version.
+        // A TLS alert or handshake record of any version.
         Some([0x15 | 0x16, 0x03, ..]) => Service::Tls,
         Some(text) if text.starts_with(b"HTTP/") => Service::Http,
         Some(other) => {
@@ -153,8 +154,8 @@ fn classify(answer: &Option<Vec<u8>>) -> Service {
     }
 }
 
-/// The shortest ClientHello that a TLS server answers, at least with an alert (RFC 5246, 7.4.1.2). Its random part is
-/// zeros, since no handshake follows.
+/// The shortest ClientHello that gets a response from a TLS server, if only an alert (RFC 5246, 7.4.1.2). The random
+/// field is all zeros, since the handshake is never completed.
 fn client_hello() -> Vec<u8> {
     const RANDOM: [u8; 32] = [0; 32];
     let mut hello = vec![0x03, 0x03];

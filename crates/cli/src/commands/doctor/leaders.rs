@@ -10,10 +10,10 @@ use ottla_types::ErrorCode;
 
 use super::{Report, Verdict};
 
-/// Kafka's timestamp for the log start offset.
+/// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// Adds a finding only if a leader has a storage error, which the metadata does not show.
+/// Adds a finding only if a leader reports a storage error, which the metadata does not reveal.
 pub(super) async fn examine(
     admin: &Admin,
     node: &Node,
@@ -35,7 +35,7 @@ pub(super) async fn examine(
         ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
     let response = match async { admin.client().node(node.id).await?.send(&request).await }.await {
         Ok(response) => response,
-        // Already reported as an address that cannot be reached.
+        // Already reported as an unreachable address.
         Err(ClientError::Advertised { .. }) => return,
         Err(error) => return report.fail(CHECK, &error),
     };
@@ -52,6 +52,7 @@ pub(super) async fn examine(
         CHECK,
         Verdict::Failed,
         format!("broker {} has a storage error in {count} that it leads, such as {first}", node.id),
-        "The broker's log says why. After a full disk or a lack of file descriptors it recovers by itself.",
+        "Check the broker's log for the cause. It recovers automatically from a full disk or from running out \
+         of file descriptors.",
     );
 }

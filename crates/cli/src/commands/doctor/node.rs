@@ -1,7 +1,6 @@
-//! Checks a node of this machine by its configuration, whether it runs or not.
+//! Checks a local node from its configuration. The node need not be running.
 //!
-//! It reads files and asks the system; it opens no log and takes no lock, so a running node does not
-//! notice.
+//! Only reads files and queries the OS. It opens no logs and takes no locks, so a running node is unaffected.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -14,12 +13,12 @@ use super::{Report, Verdict, certificates, who_listens};
 use crate::exit::Failure;
 use crate::settings::{advice, input, judge};
 
-/// A node that a configuration describes.
+/// The local node described by a configuration file.
 pub(super) struct LocalNode {
     config: BrokerConfig,
-    /// Whether the configuration sets the port for metrics. If not, a taken port is only a warning.
+    /// Whether the metrics port is configured explicitly. If not, a port conflict is only a warning.
     http_chosen: bool,
-    /// The file's path, as the user gave it.
+    /// The file's path, as given on the command line.
     file: String,
     /// The cluster that its directories belong to.
     pub(super) cluster_id: Option<String>,
@@ -28,7 +27,7 @@ pub(super) struct LocalNode {
 /// Adds findings about a node's configuration and directories.
 ///
 /// # Errors
-/// The file cannot be read, or an override is no `key=value`.
+/// Fails if the file cannot be read or an override is not of the form `key=value`.
 pub(super) fn examine(
     file: &Path,
     overrides: &[String],
@@ -57,8 +56,10 @@ pub(super) fn examine(
         report.advise(
             "log directories",
             Verdict::Failed,
-            format!("{first} belongs to cluster {cluster}, {other} to cluster {foreign}"),
-            "Remove the directory of the other cluster from log.dirs.",
+            format!(
+                "{first} belongs to cluster {cluster}, but {other} belongs to cluster {foreign}"
+            ),
+            "Remove the other cluster's directory from log.dirs.",
         );
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -76,7 +77,7 @@ fn configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
     let name = input.file.as_ref().map(|(name, _)| name.clone()).unwrap_or_default();
     match judge(input) {
         Ok(loaded) => {
-            report.add("configuration", Verdict::Ok, format!("a node can start with {name}"));
+            report.add("configuration", Verdict::Ok, format!("{name} is valid"));
             for notice in &loaded.notices {
                 report.add("configuration", Verdict::Warning, notice.to_string());
             }
@@ -94,7 +95,7 @@ fn configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
     }
 }
 
-/// Adds findings about a directory, and returns the id of the cluster that it belongs to.
+/// Adds findings about a directory, and returns the ID of the cluster that it belongs to.
 fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String> {
     const CHECK: &str = "log directories";
     let folder = Path::new(path);
@@ -104,7 +105,7 @@ fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String
         return None;
     }
     if !folder.is_dir() {
-        let advice = "It is a file: correct log.dirs.";
+        let advice = "The path is a file: fix log.dirs.";
         report.advise(CHECK, Verdict::Failed, format!("{path} is not a directory"), advice);
         return None;
     }
@@ -113,14 +114,18 @@ fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String
         report.advise(
             CHECK,
             Verdict::Warning,
-            format!("this user cannot write to {path}"),
-            "If the node runs as this user, change the owner of the directory (chown), or set log.dirs \
-            to a writable one; else run `ottla doctor` as the node's user.",
+            format!("the current user cannot write to {path}"),
+            "If the node runs as this user, change the directory's owner (chown) or point log.dirs at a \
+             writable directory; otherwise run `ottla doctor` as the node's user.",
         );
     }
     match ottla_sys::disk_space(folder) {
         Ok(space) => report.space(path.to_owned(), space.usable, space.total),
-        Err(error) => report.add(CHECK, Verdict::Skipped, format!("space of {path}: {error}")),
+        Err(error) => report.add(
+            CHECK,
+            Verdict::Skipped,
+            format!("failed to get the free space of {path}: {error}"),
+        ),
     }
     times(folder, SystemTime::now(), report);
     owner(folder, node, report)
@@ -128,13 +133,12 @@ fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String
 
 fn format_advice(file: &str) -> String {
     format!(
-        "If it should have data, correct log.dirs or mount its disk. To create a new cluster of one node, \
-        run `ottla storage format --cluster-id $(ottla storage random-uuid) --standalone \
-         --config {file}`."
+        "If it should contain data, fix log.dirs or mount the disk. To create a new single-node cluster, run \
+         `ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --config {file}`."
     )
 }
 
-/// Checks by `meta.properties` that a directory belongs to this node, and returns its cluster id.
+/// Checks in `meta.properties` that a directory belongs to this node, and returns its cluster ID.
 fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String> {
     const CHECK: &str = "log directories";
     let path = folder.display();
@@ -155,9 +159,9 @@ fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String>
         report.advise(
             CHECK,
             Verdict::Failed,
-            format!("{path} belongs to a broker that ran with ZooKeeper"),
-            "Migrate its cluster to KRaft with Apache Kafka 3.9 first, which keeps its records; or \
-             give this node a new directory in log.dirs.",
+            format!("{path} belongs to a ZooKeeper-mode broker"),
+            "To keep its records, first migrate the cluster to KRaft with Apache Kafka 3.9; otherwise set \
+             log.dirs to a new directory.",
         );
     }
     // Kafka called it broker.id before KRaft.
@@ -167,7 +171,7 @@ fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String>
             CHECK,
             Verdict::Failed,
             format!("{path} belongs to node {found}, not {own}"),
-            "Correct node.id or log.dirs.",
+            "Fix node.id or log.dirs.",
         );
     }
     value("cluster.id")
@@ -184,26 +188,26 @@ fn times(folder: &Path, now: SystemTime, report: &mut Report) {
     report.advise(
         "clock",
         Verdict::Failed,
-        format!("{} was written {} s in the future", path.display(), ahead.as_secs()),
-        "This machine's clock is behind, or was ahead when the node ran: set it, and synchronize it with \
-        NTP (chrony, systemd-timesyncd). Retention depends on the timestamps of records.",
+        format!("{} has a modification time {} s in the future", path.display(), ahead.as_secs()),
+        "This machine's clock is behind, or was ahead when the node last ran: correct it and synchronize it \
+         with NTP (chrony, systemd-timesyncd). Retention depends on record timestamps.",
     );
 }
 
 const HTTP: &str = "ottla.http.listener";
 
-/// Tolerated difference between times of the file system and the clock.
+/// How far in the future a file's modification time may be.
 const FUTURE: Duration = Duration::from_secs(10);
 
 impl LocalNode {
-    /// The address at which clients on this machine connect.
+    /// The address that local clients connect to.
     pub(super) fn client_address(&self) -> Option<HostPort> {
         let listener = self.config.listeners.broker().find(|listener| listener.port != 0)?;
         let host = listener.host.as_deref().filter(|host| !["0.0.0.0", "::"].contains(host));
         Some(HostPort::new(host.unwrap_or("127.0.0.1"), listener.port))
     }
 
-    /// Reports which processes use the ports of this node, after it did not answer.
+    /// Reports which processes hold this node's ports. Called when the node did not respond.
     pub(super) fn ports(&self, report: &mut Report) {
         let listeners = self.config.listeners.all.iter();
         let mut ports: Vec<_> =
@@ -214,7 +218,7 @@ impl LocalNode {
             match ottla_sys::port_holder(port) {
                 Ok(None) => report.add("port", Verdict::Ok, format!("{port} for {what} is free")),
                 Ok(Some(_)) => {
-                    let detail = format!("{port} for {what} is taken");
+                    let detail = format!("{port} for {what} is in use");
                     let advice = format!(
                         "{} If that is not this node, stop it or set another port.",
                         who_listens(port)

@@ -1,6 +1,6 @@
-//! The table of alerts. Each alert has a page in `docs/runbook`.
+//! The alert definitions. Each alert has a page in `docs/runbook`.
 //!
-//! Each cluster is a Prometheus job of its own, so `by (job)` groups by cluster.
+//! Each cluster is a separate Prometheus job, so `by (job)` groups by cluster.
 
 use ottla_metrics::Definition;
 use ottla_metrics::table::*;
@@ -15,7 +15,7 @@ pub(super) struct Group {
 
 /// An alert, and the expression that triggers it.
 pub(super) struct Alert {
-    /// Name of the alert and of its page.
+    /// Name of the alert and of its runbook page.
     pub(super) name: &'static str,
     pub(super) severity: Severity,
     /// How long the expression must be true before the alert fires.
@@ -27,9 +27,9 @@ pub(super) struct Alert {
 
 #[derive(Clone, Copy)]
 pub(super) enum Severity {
-    /// Clients are affected or records are in danger; act now.
+    /// Clients are affected or data is at risk; act now.
     Critical,
-    /// Clients or records will be affected soon; act today.
+    /// Clients or data will be affected soon; act today.
     Warning,
 }
 
@@ -50,8 +50,8 @@ static CLUSTER: &[Alert] = &[
             "up == 0 and on (job) count by (job) (last_over_time(%[1d]))",
             &[&METADATA_HASH],
         ),
-        summary: "Node {{ $labels.instance }} does not answer",
-        description: "Prometheus cannot read its metrics: it is down, hangs or cannot be reached.",
+        summary: "Node {{ $labels.instance }} is not responding",
+        description: "Prometheus cannot scrape its metrics: the node is down, hung or unreachable.",
     },
     Alert {
         name: "OttlaActiveControllers",
@@ -59,15 +59,16 @@ static CLUSTER: &[Alert] = &[
         wait: "1m",
         expression: promql("sum by (job) (%) != 1", &[&ACTIVE_CONTROLLERS]),
         summary: "{{ $labels.job }} has {{ $value }} active controllers instead of 1",
-        description: "Without one nothing can be created or moved, and no partition gets a new leader.",
+        description: "Without an active controller, topics cannot be created, partitions cannot be reassigned, and \
+             leaders cannot be elected.",
     },
     Alert {
         name: "OttlaQuorumWithoutLeader",
         severity: Severity::Critical,
         wait: "1m",
         expression: promql("% < 0", &[&RAFT_LEADER]),
-        summary: "{{ $labels.instance }} knows no leader of the metadata quorum",
-        description: "No majority of controllers is up, or this node cannot reach it.",
+        summary: "{{ $labels.instance }} has no known metadata quorum leader",
+        description: "A majority of the controllers is down, or this node cannot reach them.",
     },
     Alert {
         name: "OttlaMetadataBehind",
@@ -77,9 +78,9 @@ static CLUSTER: &[Alert] = &[
             "max by (job) (%) - on (job) group_right () % > 500",
             &[&RAFT_LOG_END_OFFSET, &RAFT_LOG_END_OFFSET],
         ),
-        summary: "{{ $labels.instance }} lacks {{ $value }} metadata records",
-        description: "It does not keep up with the quorum: what it tells clients is old, and a voter \
-                      that is behind cannot replace the leader.",
+        summary: "{{ $labels.instance }} is {{ $value }} metadata records behind",
+        description: "The node is lagging behind the quorum: it serves stale metadata to clients, and a lagging voter \
+             cannot take over as leader.",
     },
     Alert {
         name: "OttlaBrokerFenced",
@@ -87,35 +88,36 @@ static CLUSTER: &[Alert] = &[
         wait: "5m",
         expression: promql("max by (job, broker) (%) == 10", &[&BROKER_REGISTRATION_STATE]),
         summary: "Broker {{ $labels.broker }} of {{ $labels.job }} is fenced",
-        description: "The controller does not hear of it, so it leads no partitions.",
+        description: "The controller receives no heartbeats from the broker, so it leads no partitions.",
     },
     Alert {
         name: "OttlaOpenFiles",
         severity: Severity::Warning,
         wait: "10m",
-        // Other programs have metrics with the same names.
+        // Other programs export metrics with the same names.
         expression: promql(
             "% / % > 0.8 and on (job, instance) %",
             &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS, &METADATA_HASH],
         ),
-        summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files",
-        description: "At the limit it refuses clients and cannot open segments.",
+        summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit",
+        description: "At the limit, the node cannot accept connections or open segments.",
     },
     Alert {
         name: "OttlaCertificateExpires",
         severity: Severity::Warning,
         wait: "1h",
         expression: promql("% - time() < 14 * 86400", &[&CERTIFICATE_EXPIRES]),
-        summary: "The certificate of {{ $labels.listener }} of {{ $labels.instance }} expires in \
-                  {{ $value | humanizeDuration }}",
-        description: "Clients refuse a node whose certificate has expired, and so do other nodes.",
+        summary: "The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in \
+             {{ $value | humanizeDuration }}",
+        description: "Clients and other nodes reject an expired certificate.",
     },
     Alert {
         name: "OttlaAuthenticationFailures",
         severity: Severity::Warning,
         wait: "15m",
         expression: promql("60 * rate(%[5m]) > 1", &[&FAILED_AUTHENTICATIONS]),
-        summary: "{{ $labels.listener }} of {{ $labels.instance }} rejects {{ $value | humanize }} authentications per minute",
+        summary: "{{ $labels.listener }} on {{ $labels.instance }} has {{ $value | humanize }} failed \
+             authentications per minute",
         description: "A client has outdated credentials, or someone is guessing passwords.",
     },
     Alert {
@@ -123,8 +125,8 @@ static CLUSTER: &[Alert] = &[
         severity: Severity::Warning,
         wait: "15m",
         expression: promql("% > 0", &[&DROPPED_SERIES]),
-        summary: "{{ $labels.instance }} does not show {{ $value }} series",
-        description: "A metric has more series than a node shows: dashboards and alerts miss some.",
+        summary: "{{ $labels.instance }} is dropping {{ $value }} series",
+        description: "A metric exceeds the node's series limit, so dashboards and alerts are incomplete.",
     },
 ];
 
@@ -135,44 +137,43 @@ static PARTITIONS: &[Alert] = &[
         wait: "1m",
         expression: promql("max by (job) (%) > 0", &[&OFFLINE_PARTITIONS]),
         summary: "{{ $value }} partitions of {{ $labels.job }} have no leader",
-        description: "Clients cannot read or write them.",
+        description: "Clients cannot produce to or consume from these partitions.",
     },
     Alert {
         name: "OttlaPartitionsUnderMinIsr",
         severity: Severity::Critical,
         wait: "1m",
         expression: promql("% > 0", &[&UNDER_MIN_ISR]),
-        summary: "{{ $value }} partitions led by {{ $labels.instance }} refuse writes",
-        description: "They have fewer in-sync replicas than min.insync.replicas, so that writes with \
-                      acks=all fail.",
+        summary: "{{ $value }} partitions led by {{ $labels.instance }} are under min ISR",
+        description: "These partitions have fewer in-sync replicas than min.insync.replicas, so writes with acks=all fail.",
     },
     Alert {
         name: "OttlaPartitionsUnderReplicated",
         severity: Severity::Warning,
         wait: "10m",
         expression: promql("% > 0", &[&UNDER_REPLICATED_PARTITIONS]),
-        summary: "{{ $value }} partitions led by {{ $labels.instance }} lack replicas",
-        description: "Some followers are down or cannot keep up: the next failure may hurt.",
+        summary: "{{ $value }} partitions led by {{ $labels.instance }} are under-replicated",
+        description: "Some followers are down or lagging; another failure may cause an outage.",
     },
     Alert {
         name: "OttlaUncleanElection",
         severity: Severity::Critical,
         wait: "0m",
-        // After a long outage the counter's first sample may already have the election.
+        // After a long outage, the counter's first sample may already include the election.
         expression: promql(
             "increase(%[15m]) > 0 or % > 0 and on (job, instance) time() - % < 900",
             &[&LEADERS_WITH_LOSSES, &LEADERS_WITH_LOSSES, &PROCESS_START_TIME],
         ),
-        summary: "{{ $labels.instance }} leads partitions that may lack committed records",
-        description: "Records that were acknowledged may be lost.",
+        summary: "{{ $labels.instance }} leads partitions that may be missing committed records",
+        description: "Acknowledged records may have been lost.",
     },
     Alert {
         name: "OttlaFollowerStopped",
         severity: Severity::Warning,
         wait: "5m",
         expression: promql("% > 0 or % > 0", &[&FETCHER_FAILED, &FETCHER_DEAD]),
-        summary: "{{ $labels.instance }} has stopped following partitions",
-        description: "A log failed under a follower, or a fetcher ended by a fault.",
+        summary: "{{ $labels.instance }} has stopped replicating some partitions",
+        description: "A follower's log failed, or a replica fetcher crashed.",
     },
 ];
 
@@ -182,17 +183,16 @@ static DISKS: &[Alert] = &[
         severity: Severity::Critical,
         wait: "0m",
         expression: promql("% > 0", &[&LOG_DIRECTORY_OFFLINE]),
-        summary: "{{ $labels.logDirectory }} of {{ $labels.instance }} has failed",
-        description: "The replicas on it are gone until the disk is replaced.",
+        summary: "Log directory {{ $labels.logDirectory }} on {{ $labels.instance }} is offline",
+        description: "Its replicas are offline until the disk is replaced.",
     },
     Alert {
         name: "OttlaDiskFull",
         severity: Severity::Critical,
         wait: "5m",
         expression: promql("% / % < 0.05", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL]),
-        summary: "{{ $value | humanizePercentage }} of {{ $labels.logDirectory }} of \
-                  {{ $labels.instance }} is free",
-        description: "A full disk refuses writes.",
+        summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on {{ $labels.instance }} is free",
+        description: "Writes fail when the disk is full.",
     },
     Alert {
         name: "OttlaDiskFilling",
@@ -202,24 +202,24 @@ static DISKS: &[Alert] = &[
             "predict_linear(%[6h], 86400) < 0 and % / % < 0.4",
             &[&DIRECTORY_FREE, &DIRECTORY_FREE, &DIRECTORY_TOTAL],
         ),
-        summary: "{{ $labels.logDirectory }} of {{ $labels.instance }} is full within a day",
-        description: "If it goes on as in the last hours.",
+        summary: "{{ $labels.logDirectory }} on {{ $labels.instance }} will be full within a day",
+        description: "The forecast extrapolates disk usage over the last six hours.",
     },
     Alert {
         name: "OttlaRecordsDamaged",
         severity: Severity::Critical,
         wait: "0m",
         expression: promql("% > 0", &[&SCRUB_DAMAGED]),
-        summary: "{{ $value }} partitions of {{ $labels.instance }} have damaged records",
-        description: "The disk does not give back what was written to it.",
+        summary: "{{ $value }} partitions on {{ $labels.instance }} have corrupt records",
+        description: "Data read from the disk differs from what was written.",
     },
     Alert {
         name: "OttlaCompactionFailed",
         severity: Severity::Warning,
         wait: "15m",
         expression: promql("% > 0 or % > 0", &[&CLEANER_DEAD_THREADS, &UNCLEANABLE_PARTITIONS]),
-        summary: "{{ $labels.instance }} does not compact everything",
-        description: "Compacted topics grow until the node is started again.",
+        summary: "Log compaction has failed on {{ $labels.instance }}",
+        description: "The affected compacted topics grow until the node is restarted.",
     },
 ];
 
@@ -233,10 +233,10 @@ static CLIENTS: &[Alert] = &[
              and sum by (job, consumergroup, topic) (deriv(%[15m])) > 0",
             &[&GROUP_LAG_SECONDS, &GROUP_LAG],
         ),
-        summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in \
-                  {{ $labels.topic }}, and more and more",
-        description: "Its consumers are down or slower than the producers. Records that retention \
-                      removes before they are read are missed.",
+        summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on \
+             {{ $labels.topic }}, and its lag is growing",
+        description: "The group's consumers are down or slower than the producers. They will miss any records that \
+             retention deletes before they are read.",
     },
     Alert {
         name: "OttlaQueueFallsBehind",
@@ -247,55 +247,54 @@ static CLIENTS: &[Alert] = &[
              and sum by (job, consumergroup, topic) (deriv(%[15m])) > 0",
             &[&SHARE_LAG, &SHARE_LAG],
         ),
-        summary: "{{ $value }} records of {{ $labels.topic }} wait for share group \
-                  {{ $labels.consumergroup }}, and more and more",
-        description: "Its members are slower than the producers, or one record holds up a partition.",
+        summary: "{{ $value }} records in {{ $labels.topic }} are waiting for share group \
+             {{ $labels.consumergroup }}, and the lag is growing",
+        description: "The group's members are slower than the producers, or one record is blocking a share-partition.",
     },
     Alert {
         name: "OttlaDeadLettersLost",
         severity: Severity::Warning,
         wait: "0m",
         expression: promql("increase(%[15m]) > 0", &[&DEAD_LETTERS_LOST]),
-        summary: "{{ $labels.instance }} has given up records without their dead letters",
-        description: "A group's dead letter topic is missing or refuses them; the node's log says which and why.",
+        summary: "{{ $labels.instance }} has archived records without writing them to a dead letter topic",
+        description: "A group's dead letter topic is missing or rejects the records; see the node's log for the topic \
+             and the cause.",
     },
     Alert {
         name: "OttlaStreamsGroupNotReady",
         severity: Severity::Warning,
         wait: "10m",
         expression: promql("%{state='NotReady'} > 0", &[&STREAMS_GROUP_COUNT]),
-        summary: "{{ $value }} streams groups of {{ $labels.instance }} have members and no tasks",
-        description: "A topic of their topology is missing, or has the wrong number of partitions.",
+        summary: "{{ $value }} streams groups on {{ $labels.instance }} have members but no tasks",
+        description: "A topic in the group's topology is missing or has the wrong number of partitions.",
     },
     Alert {
         name: "OttlaRequestErrors",
         severity: Severity::Warning,
         wait: "10m",
         expression: promql(ERROR_SHARE, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
-        summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to \
-                  {{ $labels.instance }} fail",
-        description: "What moves with leaders and members is not counted.",
+        summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to {{ $labels.instance }} are failing",
+        description: "Errors that are normal during leader changes and rebalances are not counted.",
     },
     Alert {
         name: "OttlaWritesSlow",
         severity: Severity::Warning,
         wait: "10m",
         expression: promql("%{request='Produce',quantile='0.99'} > 1000", &[&TOTAL_TIME]),
-        summary: "Writes to {{ $labels.instance }} take {{ $value | humanize }} ms",
-        description: "One in a hundred takes longer: the disk is slow, or a follower.",
+        summary: "p99 produce latency on {{ $labels.instance }} is {{ $value | humanize }} ms",
+        description: "The 99th percentile exceeds one second: the disk or a follower is slow.",
     },
     Alert {
         name: "OttlaTransactionLost",
         severity: Severity::Warning,
         wait: "5m",
         expression: promql("% > 0", &[&LATE_TRANSACTIONS]),
-        summary: "{{ $value }} partitions led by {{ $labels.instance }} have a transaction without \
-                  an end",
-        description: "Consumers that read what is committed wait behind it.",
+        summary: "{{ $value }} partitions led by {{ $labels.instance }} have a hanging transaction",
+        description: "Consumers with isolation.level=read_committed cannot read past the transaction.",
     },
 ];
 
-/// Share of requests with errors, without those that occur in normal operation and that clients handle.
+/// Fires on the fraction of failed requests, excluding errors that occur in normal operation and that clients handle.
 const ERROR_SHARE: &str = "\
 sum by (job, instance, request) (rate(%{error!~'NONE|NOT_LEADER_OR_FOLLOWER|FENCED_LEADER_EPOCH|\
 UNKNOWN_LEADER_EPOCH|NOT_COORDINATOR|COORDINATOR_LOAD_IN_PROGRESS|REBALANCE_IN_PROGRESS|\

@@ -1,6 +1,6 @@
-//! The model of a dashboard: rows of panels, each with queries, and a description with advice.
+//! The dashboard model: rows of panels, each with queries and a description that includes advice.
 //!
-//! The module `grafana` converts it to Grafana's JSON.
+//! The `grafana` module converts it to Grafana's JSON.
 
 use ottla_metrics::Definition;
 
@@ -9,22 +9,22 @@ use super::expression::Expression;
 /// A dashboard.
 #[derive(Debug)]
 pub(super) struct Dashboard {
-    /// Name on the command line, in file names and in the dashboard's address.
+    /// Name used on the command line, in file names and in the dashboard's URL.
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     pub(super) about: &'static str,
-    /// A variable besides cluster and nodes.
+    /// An extra template variable, in addition to cluster and node.
     pub(super) choice: Option<Choice>,
     pub(super) rows: &'static [Row],
 }
 
-/// A variable with the values of a label; queries use it as `'$name'`.
+/// A template variable that ranges over a label's values; queries refer to it as `'$name'`.
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     pub(super) label: &'static str,
-    /// The metric with the label.
+    /// The metric that carries the label.
     pub(super) metric: &'static Definition,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Row {
 pub(super) struct Panel {
     pub(super) title: &'static str,
     pub(super) form: Form,
-    /// The unit, by Grafana's name.
+    /// Grafana's unit ID.
     pub(super) unit: &'static str,
     pub(super) good: Good,
     /// Description: what is shown, which values are bad, and what to do about them.
@@ -48,16 +48,16 @@ pub(super) struct Panel {
     pub(super) queries: &'static [Query],
 }
 
-/// How a panel shows its values.
+/// How a panel displays its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// The latest value, large.
+    /// The latest value as a single large number.
     Number,
-    /// Lines over time.
+    /// A line chart over time.
     Lines,
 }
 
-/// The good values; others are shown in red.
+/// The range of healthy values; values outside it are shown in red.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Good {
     Any,
@@ -66,7 +66,7 @@ pub(super) enum Good {
     Only(f64),
 }
 
-/// Series of a panel.
+/// A panel query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Query {
     /// Legend of each series, with labels as `{{label}}`.
@@ -99,7 +99,7 @@ impl Panel {
     }
 }
 
-/// Creates a query. Each `%` in its text is replaced by the next metric, limited to the chosen nodes.
+/// Creates a query. Each `%` in its text is replaced by the next metric, filtered to the selected nodes.
 pub(super) const fn query(
     legend: &'static str,
     text: &'static str,

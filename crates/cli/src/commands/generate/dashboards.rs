@@ -9,7 +9,7 @@ mod topics;
 
 use super::dashboard::Dashboard;
 
-/// In the order in which an operator wants them.
+/// All dashboards, most important first.
 pub(super) static ALL: &[&Dashboard] = &[
     &cluster::DASHBOARD,
     &quorum::DASHBOARD,

@@ -1,8 +1,8 @@
-//! PromQL with metrics from the table, so that names cannot be misspelt or outdated.
+//! PromQL templates that refer to the metrics table, so that metric names cannot be misspelt or outdated.
 
 use ottla_metrics::Definition;
 
-/// PromQL in which each `%` stands for the next metric of a list.
+/// A PromQL template in which each `%` is a placeholder for the next metric in `metrics`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expression {
     pub(super) text: &'static str,
@@ -10,12 +10,12 @@ pub(super) struct Expression {
 }
 
 impl Expression {
-    /// The expression over all series.
+    /// Renders the expression without a label filter.
     pub(super) fn everywhere(&self) -> String {
         self.filled("")
     }
 
-    /// The expression over the series with these labels, in the form `a='b',c='d'`.
+    /// Renders the expression with a label filter of the form `a='b',c='d'`.
     pub(super) fn filled(&self, labels: &str) -> String {
         let mut parts = self.text.split('%');
         let mut out = parts.next().unwrap_or_default().to_owned();

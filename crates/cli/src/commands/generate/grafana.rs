@@ -1,4 +1,4 @@
-//! Dashboards as Grafana's JSON.
+//! Renders dashboards as Grafana JSON.
 //!
 //! Grafana 10 to 12 use this schema; newer versions convert it on import.
 
@@ -7,12 +7,12 @@ use serde_json::{Value as Json, json};
 use super::dashboard::{Choice, Dashboard, Form, Good, Panel, Query, Row};
 
 const SCHEMA: u32 = 38;
-/// Columns of Grafana's grid.
+/// Number of columns in Grafana's grid.
 const WIDTH: usize = 24;
-/// Filter by the variables that every dashboard has.
+/// Label filter for the template variables that every dashboard has.
 const CHOSEN: &str = "job='$job',instance=~'$instance'";
 
-/// The dashboard as a file that Grafana imports.
+/// Renders the dashboard as a JSON file for import into Grafana.
 pub(super) fn json(dashboard: &Dashboard) -> String {
     let link = json!({
         "title": "Ottla", "type": "dashboards", "tags": ["ottla"], "asDropdown": true,
@@ -81,7 +81,7 @@ fn datasource() -> Json {
     json!({"type": "prometheus", "uid": "${datasource}"})
 }
 
-/// Places the panels from left to right, below the titles of their rows.
+/// Lays out the panels from left to right, below their row titles.
 fn panels(rows: &[Row]) -> Vec<Json> {
     let mut out = Vec::new();
     let mut top = 0;

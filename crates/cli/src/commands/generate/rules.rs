@@ -34,7 +34,7 @@ struct Annotations {
     runbook_url: String,
 }
 
-/// The rules, with links to the runbook pages at an address.
+/// Renders the rules as YAML, with runbook links relative to the URL `runbook`.
 pub(super) fn yaml(groups: &[Group], runbook: &str) -> Result<String, Failure> {
     let rule = |alert: &Alert| Rule {
         alert: alert.name,

@@ -1,4 +1,4 @@
-//! That alerts have pages, and that what texts tell an operator to type exists.
+//! Checks that each alert has a runbook page, and that the metrics and commands mentioned in texts exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,10 @@ fn the_list_of_alerts_is_current() {
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &expected).unwrap();
     } else {
-        assert!(page == expected, "docs/monitoring.md is not current; UPDATE_EXPECT=1 writes it");
+        assert!(
+            page == expected,
+            "docs/monitoring.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
+        );
     }
 }
 
@@ -61,7 +64,7 @@ fn metrics_are_in_the_table() {
     for expression in expressions() {
         let places = expression.text.matches('%').count();
         assert_eq!(places, expression.metrics.len(), "{}", expression.text);
-        // Also those that a text names itself.
+        // Also check metric names that are written literally in the expression.
         let filled = expression.everywhere();
         let names = filled.split(|char: char| char != '_' && !char.is_ascii_alphanumeric());
         for name in
@@ -74,11 +77,11 @@ fn metrics_are_in_the_table() {
     }
 }
 
-/// Commands in backticks may leave out what depends on the case.
+/// Inline commands in backticks may omit required arguments.
 #[test]
 fn commands_in_texts_exist() {
     let check = |text: &str, line: &str, is_whole: bool| {
-        // `TOPIC` and the like stand for what the reader puts there.
+        // Placeholders for numeric arguments need a value that parses.
         let word = |word| if ["ID", "OFFSET", "PARTITION"].contains(&word) { "1" } else { word };
         let words = line.split_whitespace().map(word);
         match Cli::from_arguments(words).map_err(|error| error.kind()) {

@@ -1,4 +1,4 @@
-//! Opens a partition of a stopped node: locks it, recovers it, and leaves it as after a clean stop.
+//! Opens a partition of a stopped node: locks it, recovers it, and closes it as a clean shutdown would.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,20 +21,22 @@ pub(super) struct Offline {
 }
 
 impl Offline {
-    /// Locks the log directory of a partition's directory.
+    /// Locks the log directory that contains the partition directory `dir`.
     pub(super) fn open(dir: &Path) -> Result<Self, Failure> {
         let cannot = |error| Failure::new(Exit::NotFound, format!("{}: {error}", dir.display()));
         let resolved = dir.canonicalize().map_err(cannot)?;
-        // A symbolic link belongs to the log directory that it is in, with that one's lock and journal.
+        // Do not follow a symlink in the last component: the link belongs to the log directory that contains it, and
+        // uses that directory's lock and journal.
         let dir = match dir.parent().zip(dir.file_name()) {
             Some((parent, name)) => parent.join(".").canonicalize().map_err(cannot)?.join(name),
             None => resolved,
         };
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let Some(partition) = TopicPartition::parse(&name) else {
-            let message = format!("{} is not the directory of a partition", dir.display());
+            let message = format!("{} is not a partition directory", dir.display());
             return Err(Failure::usage(message).with_hint(
-                "Name the directory of a partition, such as `data/orders-0`; `ottla log verify` also takes log directories.",
+                "Specify a partition directory, such as `data/orders-0`; `ottla log verify` also accepts log \
+                 directories.",
             ));
         };
         let parent = dir.parent().unwrap_or(&dir);
@@ -43,9 +45,9 @@ impl Offline {
         let journalled = entries.iter().any(|entry| entry.name.ends_with(INCARNATION_SUFFIX));
         if journalled && directory.meta().is_none() && directory.folded().is_none() {
             let message =
-                format!("records of {partition} may be in the journal of a log directory");
+                format!("records of {partition} may still be in a log directory's journal");
             return Err(Failure::new(Exit::Conflict, message).with_hint(
-                "Name the partition by its path in that log directory, even if that is a symbolic link.",
+                "Specify the partition by its path inside that log directory, even if the path is a symbolic link.",
             ));
         }
         let points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
@@ -57,7 +59,7 @@ impl Offline {
         self.points.get(&self.partition).copied().unwrap_or_default()
     }
 
-    /// Checks and repairs the log from the recovery point on.
+    /// Validates and repairs the log, starting at the recovery point.
     pub(super) fn recover(
         &self,
         recovery_point: Offset,
@@ -74,7 +76,7 @@ impl Offline {
             clean: false,
             recovery_point,
             log_start: starts.get(&self.partition).copied().unwrap_or_default(),
-            // The topic's cleanup policy is not known here. `compact` allows for gaps between offsets.
+            // The topic's cleanup policy is unknown here; `compact` tolerates offset gaps.
             config: Arc::new(LogConfig { compact: true, ..config }),
             accept_damage,
             now: now(),
@@ -85,40 +87,41 @@ impl Offline {
         Ok(recovered)
     }
 
-    /// Fails if the log is smaller than at the node's last clean shutdown. A missing segment looks like compaction here.
+    /// Fails if the log is smaller than at the node's last clean shutdown. Recovery alone would mistake a missing
+    /// segment for compaction.
     pub(super) fn check_size(&self) -> Result<(), Failure> {
         if !self.directory.has_shrunk(&self.partition)? {
             return Ok(());
         }
         let message = format!(
-            "{} has lost records that were on disk: it is smaller than at the last clean shutdown",
+            "{} has lost flushed records: it is smaller than at the last clean shutdown",
             self.partition
         );
         Err(Failure::new(Exit::Unhealthy, message).with_hint(
-            "Nothing was changed. Restore the partition from another replica or a backup; \
-             `ottla log repair --accept-damage` continues with the records that are left.",
+            "Nothing was changed. Restore the partition from another replica or a backup, or run `ottla log \
+             repair --accept-damage` to continue with the remaining records.",
         ))
     }
 
-    /// The partition's offset in one of the directory's checkpoints.
+    /// Reads the partition's offset from one of the directory's checkpoint files.
     pub(super) fn checkpoint(&self, which: Checkpoint) -> Result<Option<Offset>, Failure> {
         Ok(self.directory.read_checkpoint(which)?.get(&self.partition).copied())
     }
 
-    /// Writes the partition's offset into one of the directory's checkpoints.
+    /// Writes the partition's offset to one of the directory's checkpoint files.
     pub(super) fn note(&self, which: Checkpoint, offset: Offset) -> Result<(), Failure> {
         let mut offsets = self.directory.read_checkpoint(which)?;
         offsets.insert(self.partition.clone(), offset);
         Ok(self.directory.write_checkpoint(which, &offsets)?)
     }
 
-    /// Syncs and closes the log, and sets the recovery point to its end.
+    /// Syncs and closes the log, and sets the recovery point to the log end offset.
     pub(super) fn close(&self, log: &mut PartitionLog<FsStorage>) -> Result<Offset, Failure> {
         let cannot = |error| {
-            Failure::new(Exit::Failed, format!("{} was not closed: {error}", self.dir.display()))
+            Failure::new(Exit::Failed, format!("failed to close {}: {error}", self.dir.display()))
         };
         let end = log.end_offset();
-        // If the process dies here, the recovery point must not be beyond the end of the log.
+        // Lower the recovery point first, so that it is not beyond the log end offset if the process dies here.
         if end < self.recovery_point() {
             self.note(Checkpoint::RecoveryPoints, end)?;
         }
@@ -135,11 +138,13 @@ pub(super) fn now() -> WallTime {
 impl From<DirectoryError> for Failure {
     fn from(error: DirectoryError) -> Self {
         match error {
-            DirectoryError::Locked(path) => {
-                Self::new(Exit::Conflict, format!("a node uses {}", path.display())).with_hint(
-                    "Stop it first. `ottla log verify` and `dump` also work while it runs.",
-                )
-            }
+            DirectoryError::Locked(path) => Self::new(
+                Exit::Conflict,
+                format!("{} is locked by a running node", path.display()),
+            )
+            .with_hint(
+                "Stop the node first. `ottla log verify` and `dump` also work while it is running.",
+            ),
             error => Self::new(Exit::Failed, with_causes(&error)),
         }
     }
@@ -149,9 +154,9 @@ impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Corrupt { .. } => Self::new(Exit::Unhealthy, with_causes(&error)).with_hint(
-                "Nothing was changed. Restore the partition from another replica or a backup; \
-                 `ottla log repair --accept-damage` cuts off the damaged records and all behind \
-                 them, and keeps their bytes in .quarantine files.",
+                "Nothing was changed. Restore the partition from another replica or a backup, or run `ottla log \
+                 repair --accept-damage` to truncate the log at the first corrupt record; the truncated bytes \
+                 are saved in .quarantine files.",
             ),
             error => Self::new(Exit::Failed, with_causes(&error)),
         }

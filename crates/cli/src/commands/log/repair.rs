@@ -1,5 +1,5 @@
-//! `ottla log repair`, `index rebuild` and `compact`: maintenance that a running broker does itself, for a partition of
-//! a stopped one.
+//! `ottla log repair`, `index rebuild` and `compact`: offline versions of the log maintenance that a running broker
+//! performs.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla log repair`.
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
-    /// The directory of a partition
+    /// Partition directory
     dir: PathBuf,
-    /// Shows the damage and what would be done, and changes nothing
+    /// Show the corruption and the planned repairs without making changes
     #[arg(long)]
     dry_run: bool,
-    /// Also cuts off damaged records and all records after them; their bytes are kept
+    /// Also truncate corrupt records and all records after them; the truncated bytes are saved
     #[arg(long)]
     accept_damage: bool,
 }
@@ -34,22 +34,22 @@ pub(crate) struct RepairArgs {
 /// Arguments of `ottla log index rebuild`.
 #[derive(Debug, Args)]
 pub(crate) struct RebuildArgs {
-    /// The directory of a partition
+    /// Partition directory
     dir: PathBuf,
 }
 
 /// Arguments of `ottla log compact`.
 #[derive(Debug, Args)]
 pub(crate) struct CompactArgs {
-    /// The directory of a partition
+    /// Partition directory
     dir: PathBuf,
-    /// The topic's delete.retention.ms: how long tombstones stay
+    /// The topic's delete.retention.ms: how long tombstones are retained
     #[arg(long, value_name = "MS", default_value_t = 86_400_000)]
     delete_retention: u64,
     /// The topic's segment.bytes: small segments are merged up to this size
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     segment_bytes: u64,
-    /// Memory for the map of keys, in bytes
+    /// Memory for the offset map, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 128 << 20)]
     memory: usize,
 }
@@ -79,7 +79,7 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: Terminal) -> Result<Exit, Fa
     let derived = |problem: &Problem| problem.remedy() == Remedy::Rebuild;
     if !verified.findings.iter().all(|finding| derived(&finding.problem)) {
         terminal.print(&Report::new(&offline.dir, &verified))?;
-        let message = format!("{} is damaged, so its indexes were not rebuilt", offline.partition);
+        let message = format!("{} is corrupt, so its indexes were not rebuilt", offline.partition);
         return Err(
             Failure::new(Exit::Unhealthy, message).with_hint("Run `ottla log repair` first.")
         );
@@ -101,14 +101,14 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
     let (mut log, _) = offline.recover(offline.recovery_point(), false, config)?;
     log.flush().map_err(failed)?;
     let before = log.size_bytes();
-    // Only committed records are compacted: others may still be truncated.
+    // Compact only committed records; later ones may still be truncated.
     let committed = match offline.checkpoint(Checkpoint::HighWatermarks)? {
         Some(high_watermark) => high_watermark.min(log.end_offset()),
         None => log.end_offset(),
     };
     let from = offline.checkpoint(Checkpoint::CleanerOffsets)?;
     let cleaned = passes(&mut log, from, committed, (args.memory, terminal));
-    // Segments that were compacted before an error are kept, so the log is closed in any case.
+    // Segments compacted before an error are kept, so close the log even on failure.
     let end = offline.close(&mut log)?;
     let (cleaned_to, invalid_records) = cleaned?;
     if let Some(cleaned_to) = cleaned_to {
@@ -125,7 +125,7 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
     Ok(Exit::Ok)
 }
 
-/// Compacts until no dirty records are left. Takes several passes if the keys do not fit into the map.
+/// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map.
 fn passes(
     log: &mut PartitionLog<FsStorage>,
     mut from: Option<Offset>,
@@ -133,7 +133,7 @@ fn passes(
     (memory, terminal): (usize, Terminal),
 ) -> Result<(Option<Offset>, u64), Failure> {
     let (mut done, mut invalid) = (None, 0);
-    // Each segment is read twice: for its keys, and for its records.
+    // Each segment is read twice: once to build the offset map, and once to clean it.
     let bar = terminal.byte_progress(2 * log.size_bytes() as u64);
     let mut pace = |bytes| {
         bar.inc(bytes as u64);
@@ -171,7 +171,7 @@ fn look(offline: &Offline, terminal: Terminal) -> Result<Verified, Failure> {
     Ok(verified)
 }
 
-/// Whether damage affects records below the recovery point, which were known to be on disk.
+/// Whether the corruption affects records below the recovery point, which had been flushed to disk.
 fn lost(verified: &Verified, recovery_point: Offset) -> bool {
     verified.findings.iter().any(|finding| match &finding.problem {
         Problem::TornTail { end, .. } => *end < recovery_point,
@@ -180,10 +180,10 @@ fn lost(verified: &Verified, recovery_point: Offset) -> bool {
 }
 
 fn refusal(offline: &Offline) -> Failure {
-    let message = format!("{} has lost records that were on disk", offline.partition);
+    let message = format!("{} has lost flushed records", offline.partition);
     Failure::new(Exit::Unhealthy, message).with_hint(
-        "Restore it from another replica or a backup; `--accept-damage` cuts off the damaged \
-         records and all behind them, and keeps their bytes in .quarantine files.",
+        "Restore the partition from another replica or a backup, or pass `--accept-damage` to truncate the log \
+         at the first corrupt record; the truncated bytes are saved in .quarantine files.",
     )
 }
 
@@ -224,11 +224,11 @@ impl Render for Repaired {
         let Self { partition, end_offset, checked_bytes, rebuilt_segments, .. } = self;
         let checked = bytes(*checked_bytes);
         text.line(format!(
-            "{partition}: {checked} checked, indexes of {rebuilt_segments} segments built anew, \
-             ends at offset {end_offset}"
+            "{partition}: checked {checked}, rebuilt the indexes of {rebuilt_segments} segments, log end offset \
+             is {end_offset}"
         ));
         if self.cut_off_bytes > 0 {
-            text.line(format!("  cut off: {} bytes, kept in", self.cut_off_bytes));
+            text.line(format!("  truncated {} bytes, saved in", self.cut_off_bytes));
         }
         for path in &self.kept_in {
             text.line(format!("    {path}"));
@@ -258,11 +258,11 @@ impl Render for Compacted {
         };
         let (before, after) = (bytes(*bytes_before), bytes(*bytes_after));
         text.line(format!(
-            "{partition}: {before} before, {after} after, up to offset {cleaned_to}"
+            "{partition}: compacted from {before} to {after}, up to offset {cleaned_to}"
         ));
         if self.records_without_key > 0 {
             text.line(format!(
-                "  records without a key, which are gone: {}",
+                "  records removed because they have no key: {}",
                 self.records_without_key
             ));
         }

@@ -1,4 +1,4 @@
-//! `ottla log verify`: checks every batch of partitions, and their indexes and snapshots against them.
+//! `ottla log verify`: verifies all batches of partitions, and checks indexes and snapshots against them.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -15,12 +15,12 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla log verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Directories of partitions, or log directories that hold them
+    /// Partition directories or log directories
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
 }
 
-/// Prints a line for each partition, and its damage.
+/// Prints one line per partition, followed by any corruption found.
 pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let mut partitions = Vec::new();
     for dir in &args.dirs {
@@ -43,12 +43,12 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
     if damaged == 0 {
         return Ok(Exit::Ok);
     }
-    let message = format!("{damaged} of {} partitions are not whole", partitions.len());
+    let message = format!("{damaged} of {} partitions are corrupt", partitions.len());
     Err(Failure::new(Exit::Unhealthy, message)
-        .with_hint("`ottla log repair --dry-run DIR` shows what can be repaired."))
+        .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
 }
 
-/// The partitions at a path, with the size of their segments in bytes.
+/// The partition directories at or directly under `dir`, each with its total segment size in bytes.
 fn partitions_of(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, Failure> {
     let own = segment_bytes(dir).map_err(|error| cannot(dir, error))?;
     warn_if_used(if own.is_some() { dir.parent() } else { Some(dir) }, terminal);
@@ -66,10 +66,12 @@ fn partitions_of(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, 
     }
     found.sort();
     match found.is_empty() {
-        true => Err(Failure::new(Exit::NotFound, format!("{} holds no partition", dir.display()))
-            .with_hint(
-                "Name the directory of a partition, as `data/orders-0`, or a log directory.",
-            )),
+        true => {
+            Err(Failure::new(Exit::NotFound, format!("no partitions found in {}", dir.display()))
+                .with_hint(
+                    "Specify a partition directory, such as `data/orders-0`, or a log directory.",
+                ))
+        }
         false => Ok(found),
     }
 }
@@ -94,7 +96,7 @@ fn warn_if_used(parent: Option<&Path>, terminal: Terminal) {
     let locked = LogDirectory::open(Arc::new(FsStorage::default()), parent);
     if let Err(DirectoryError::Locked(_)) = locked {
         terminal.warn(
-            "A node uses this directory: the end of a log that it is writing to may look damaged.",
+            "A running node is using this directory; the tail of a log that is being written may appear corrupt.",
         );
     }
 }
@@ -114,7 +116,7 @@ impl Render for Vec<Report> {
     }
 }
 
-/// What was found in one partition.
+/// The verification result for one partition.
 #[derive(Serialize)]
 pub(super) struct Report {
     partition: String,
@@ -155,9 +157,11 @@ impl Line {
             position: finding.position,
             problem: finding.problem.to_string(),
             remedy: match finding.problem.remedy() {
-                Remedy::CutOff => "the next start cuts it off, and keeps the bytes in a file",
-                Remedy::Rebuild => "it is rebuilt from the batches",
-                Remedy::Replica => "the records are gone here; another replica may have them",
+                Remedy::CutOff => "the next startup truncates it and saves the bytes in a file",
+                Remedy::Rebuild => "it will be rebuilt from the batches",
+                Remedy::Replica => {
+                    "the records are lost on this replica; another replica may have them"
+                }
             },
         }
     }
@@ -170,7 +174,7 @@ fn name(path: &Path) -> String {
 impl Render for Report {
     fn text(&self, text: &mut Text) {
         let Self { partition, segments, batches, .. } = self;
-        let verdict = if self.findings.is_empty() { "whole" } else { "NOT WHOLE" };
+        let verdict = if self.findings.is_empty() { "whole" } else { "CORRUPT" };
         let mut size = bytes(self.bytes);
         if self.preallocated > 0 {
             size.push_str(&format!(" and {} preallocated", bytes(self.preallocated)));

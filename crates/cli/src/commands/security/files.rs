@@ -1,6 +1,6 @@
-//! What the files of `ottla security init` say: settings of nodes, and of clients in several languages.
+//! The contents of the files that `ottla security init` writes: node configs, and client configs for several languages.
 //!
-//! Nothing is written here, and no secret is made.
+//! This module does no I/O and generates no secrets.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use ottla_tls::Issued;
 use ottla_types::Secret;
 use serde_json::json;
 
-/// The user as which nodes log in at each other.
+/// The user that nodes authenticate as with each other.
 pub(super) const NODE_USER: &str = "node";
-/// File of a node with the users that the cluster begins with.
+/// Name of the per-node file with the cluster's initial SCRAM credentials.
 pub(super) const FIRST_USERS: &str = "first-users";
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const PORT: u16 = 9092;
 
-/// All that is decided before the files are written.
+/// Everything that determines the file contents.
 pub(super) struct Plan {
     /// Absolute path.
     pub(super) directory: String,
     pub(super) cluster_id: String,
     pub(super) authority: Issued,
-    /// With which nodes log in at each other.
+    /// The password for inter-node authentication.
     pub(super) node_password: Secret,
     pub(super) nodes: Vec<Node>,
     pub(super) users: Vec<User>,
@@ -33,7 +33,7 @@ pub(super) struct Plan {
 pub(super) struct Node {
     pub(super) id: u16,
     pub(super) host: String,
-    /// For clients; the next one is for controllers.
+    /// The client port; the controller listens on the next port.
     pub(super) port: u16,
     pub(super) own: Issued,
 }
@@ -42,14 +42,14 @@ pub(super) struct Node {
 pub(super) struct User {
     pub(super) name: String,
     pub(super) password: Secret,
-    /// A PKCS12 store with the authority, and its password.
+    /// A PKCS12 trust store that contains the CA certificate.
     pub(super) store: Vec<u8>,
     pub(super) store_password: Secret,
 }
 
 /// A file to be written.
 pub(super) struct File {
-    /// Path below the directory.
+    /// Path relative to the output directory.
     pub(super) name: String,
     pub(super) content: Vec<u8>,
     pub(super) secret: bool,
@@ -63,7 +63,7 @@ fn public(name: String, content: &[u8]) -> File {
     File { name, content: content.to_vec(), secret: false }
 }
 
-/// The port of each node: nodes of one host take turns.
+/// Assigns a client port to each node; nodes on the same host get successive port pairs.
 pub(super) fn ports(hosts: &[String]) -> Vec<(String, u16)> {
     let mut next = BTreeMap::new();
     let port = |host: &String| {
@@ -75,7 +75,7 @@ pub(super) fn ports(hosts: &[String]) -> Vec<(String, u16)> {
     hosts.iter().map(port).collect()
 }
 
-/// The hosts that a node's certificate is for: also this machine, for commands that run beside the node.
+/// The host names for a node's certificate, including loopback for commands run on the node's machine.
 pub(super) fn names(host: &str) -> Vec<String> {
     let mut all = vec![host.trim_start_matches('[').trim_end_matches(']').to_owned()];
     for local in ["localhost", "127.0.0.1", "::1"] {
@@ -87,7 +87,7 @@ pub(super) fn names(host: &str) -> Vec<String> {
 }
 
 impl Plan {
-    /// Every file.
+    /// All files to write.
     pub(super) fn files(&self) -> Vec<File> {
         let ca = self.authority.certificate.as_bytes();
         let mut files = vec![
@@ -127,19 +127,19 @@ impl Plan {
         format!("{}/node-{}/{file}", self.directory, node.id)
     }
 
-    /// A file of a user, or the folder.
+    /// The path of a user's file, or of the user's directory if `file` is empty.
     pub(super) fn user_file(&self, user: &User, file: &str) -> String {
         let folder = format!("{}/user-{}", self.directory, user.name);
         if file.is_empty() { folder } else { format!("{folder}/{file}") }
     }
 
-    /// Where clients begin.
+    /// The `bootstrap.servers` value.
     pub(super) fn bootstrap(&self) -> String {
         let all = self.nodes.iter().map(|node| format!("{}:{}", node.host, node.port));
         all.collect::<Vec<_>>().join(",")
     }
 
-    /// The credentials that `ottla storage format --add-scram` puts into a new cluster.
+    /// The credentials that `ottla storage format --add-scram` adds to a new cluster.
     fn first_users(&self) -> String {
         let line = |user: &User| {
             format!("SCRAM-SHA-512=[name={},password={}]\n", user.name, user.password.expose())
@@ -147,7 +147,7 @@ impl Plan {
         self.users.iter().map(line).collect()
     }
 
-    /// For `--bootstrap-controller`: the controller listeners know only the nodes' user.
+    /// Client config for `--bootstrap-controller`; the controller listeners accept only the node user.
     fn controller_client(&self) -> String {
         format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
@@ -170,7 +170,7 @@ impl Plan {
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
         let copies = self.nodes.len().min(3);
-        // One node may be away without a stop.
+        // Stay available with one node down.
         let safe = copies.saturating_sub(1).max(1);
         format!(
             "\
@@ -214,7 +214,7 @@ super.users=User:{NODE_USER}{admin}
         )
     }
 
-    /// Settings of Java clients, Kafka's tools and `ottla`.
+    /// Config for Java clients, Kafka's tools and `ottla`.
     fn java(&self, user: &User, trust: &str) -> String {
         format!(
             "\
@@ -229,7 +229,7 @@ sasl.jaas.config={SCRAM} username=\"{}\" password=\"{}\";
         )
     }
 
-    /// The authority itself, so that the file needs no other.
+    /// Trust settings with the CA certificate inline, so that the file is self-contained.
     fn inline_trust(&self) -> String {
         let certificate = self.authority.certificate.trim_end().replace('\n', "\\n");
         format!("ssl.truststore.type=PEM\nssl.truststore.certificates={certificate}\n")
@@ -242,7 +242,7 @@ sasl.jaas.config={SCRAM} username=\"{}\" password=\"{}\";
         )
     }
 
-    /// Settings of librdkafka in lines, as `kcat -F` reads them.
+    /// librdkafka config in the line format that `kcat -F` reads.
     fn librdkafka(&self, user: &User) -> String {
         format!(
             "\
@@ -260,7 +260,7 @@ ssl.ca.location={}
         )
     }
 
-    /// The same for clients on librdkafka that take a dictionary, with the authority in it.
+    /// JSON config for librdkafka-based clients that take a dictionary, with the CA certificate inline.
     fn confluent_kafka(&self, user: &User) -> String {
         let settings = json!({
             "bootstrap.servers": self.bootstrap(),

@@ -1,4 +1,4 @@
-//! `ottla security renew`: new certificates from the authority of `ottla security init`.
+//! `ottla security renew`: issues new node certificates from the CA that `ottla security init` created.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -17,13 +17,13 @@ use crate::output::{Render, Text};
 /// Arguments of `ottla security renew`.
 #[derive(Debug, Args)]
 pub(crate) struct RenewArgs {
-    /// The directory that `ottla security init` has made
+    /// Directory created by `ottla security init`
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// The authority's key, if it was moved; ca-key.pem of the directory by default
+    /// CA private key, if it was moved; defaults to ca-key.pem in the directory
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
-    /// For how long the new certificates are valid
+    /// Validity of the new certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS))]
     days: u32,
 }
@@ -49,7 +49,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<Renewed, Failure> {
     let mut nodes: Vec<PathBuf> = nodes.filter(|path| path.is_file()).collect();
     nodes.sort();
     if nodes.is_empty() {
-        let message = format!("there is no node-N/node.pem in {}", directory.display());
+        let message = format!("no node-N/node.pem found in {}", directory.display());
         return Err(Failure::new(Exit::NotFound, message));
     }
     let mut files = Vec::new();
@@ -65,23 +65,24 @@ pub(super) fn run(args: &RenewArgs) -> Result<Renewed, Failure> {
 
 fn read(path: &Path) -> Result<String, Failure> {
     fs::read_to_string(path).map_err(|error| {
-        let message = format!("{} cannot be read: {error}", path.display());
+        let message = format!("failed to read {}: {error}", path.display());
         Failure::new(Exit::NotFound, message)
-            .with_hint("--ca-key names the authority's key if it was moved.")
+            .with_hint("If the CA key was moved, specify it with --ca-key.")
     })
 }
 
-/// What the certificate says that is to be replaced.
+/// Reads the subject and hosts of the certificate being replaced.
 fn facts(path: &Path) -> Result<CertificateFacts, Failure> {
     let mut settings = TlsSettings::default();
     settings.key_store = Some(path.to_owned());
     settings.key_store_type = StoreType::Pem;
     let facts = ServerTls::server(settings).map_err(unmade)?.certificate();
-    facts
-        .ok_or_else(|| Failure::new(Exit::Failed, format!("{} has no certificate", path.display())))
+    facts.ok_or_else(|| {
+        Failure::new(Exit::Failed, format!("{} contains no certificate", path.display()))
+    })
 }
 
-/// Puts a secret in the place of a file, which is whole at each moment and keeps its owner: the node may have its own user.
+/// Atomically replaces a secret file, preserving its owner and permissions, since the node may run as a different user.
 fn replace(path: &Path, content: &str) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
         let (new, old) = (path.with_extension("new"), fs::metadata(path)?);
@@ -96,7 +97,7 @@ fn replace(path: &Path, content: &str) -> Result<(), Failure> {
         fs::rename(&new, path)
     };
     write().map_err(|error| {
-        Failure::new(Exit::Failed, format!("{} cannot be written: {error}", path.display()))
+        Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
     })
 }
 
@@ -107,7 +108,8 @@ impl Render for Renewed {
         }
         text.gap();
         text.line(format!(
-            "Valid for {} days. Copy each to the same path on its node's machine: the node reads it within a minute.",
+            "Valid for {} days. Copy each file to the same path on its node's machine; the node reloads it \
+             within a minute.",
             self.days
         ));
     }

@@ -1,4 +1,5 @@
-//! A lane against a model of a leader that refuses, loses answers, and handles lost requests late.
+//! Tests a partition queue against a model leader that rejects batches, loses responses, and handles lost requests
+//! late.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::error::Refusal;
 struct Leader {
     log: Vec<u64>,
     epoch: u16,
-    /// First sequence, count and offset of the last five batches.
+    /// Base sequence, record count and base offset of the last five batches.
     recent: VecDeque<(u32, u32, u64)>,
 }
 
@@ -38,7 +39,7 @@ impl Leader {
             .find(|it| (self.epoch, it.0, it.1) == (epoch, first, header.record_count));
         match (same, self.recent.back()) {
             (Some(same), _) => return Ok(Some(Offset(same.2))),
-            // As in Kafka, an unknown producer may begin with any number.
+            // As in Kafka, an unknown producer may start with any sequence number.
             (_, None) => {}
             _ if epoch < self.epoch => return refused(ErrorCode::InvalidProducerEpoch),
             _ if self.epoch < epoch && first == 0 => self.recent.clear(),

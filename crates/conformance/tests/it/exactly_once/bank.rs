@@ -1,4 +1,4 @@
-//! Transfers between accounts are atomic: the sum of all amounts is constant at every moment.
+//! Transfers between accounts are atomic: the sum of all amounts is constant at all times.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ const CLERKS: u32 = 3;
 const TRANSFERS: u32 = 200;
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// Returns the amounts that a reader of committed transactions finds now.
+/// Returns the amounts that a `read_committed` consumer currently sees.
 fn amounts(cluster: &Cluster) -> Result<Vec<i64>> {
     let consume = ["consume", "bank", "--from-beginning", "--exit-at-end", "--read-committed"];
     let text = cluster.ottla(&consume, "")?;
     text.lines().map(|line| line.parse().with_context(|| line.to_owned())).collect()
 }
 
-/// Several clerks transfer money at the same time and abort a fourth of the transfers, while each node is killed
-/// once. The sum is 0 in every snapshot.
+/// Several producers transfer money concurrently and abort a quarter of the transfers, while each node is killed once.
+/// The sum is 0 in every snapshot.
 #[test]
 fn sums_are_constant_in_every_snapshot() -> Result<()> {
     ensure_java!();
@@ -56,7 +56,7 @@ fn sums_are_constant_in_every_snapshot() -> Result<()> {
             cluster.wait_ready()?;
         }
         for clerk in clerks {
-            let report = clerk.join().ok().context("a clerk panicked")??;
+            let report = clerk.join().ok().context("a producer thread panicked")??;
             ensure!(report["done"] == json!(TRANSFERS), "{report}");
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Copies one topic into another as a group, with ids whose coordinators are on chosen nodes.
+//! A consume-transform-produce job that copies one topic to another, with ids chosen so that its coordinators are on
+//! specific nodes.
 
 use std::collections::BTreeSet;
 use std::thread::{Scope, ScopedJoinHandle};
@@ -12,12 +13,13 @@ use serde_json::{Value, json};
 
 use super::{LIMIT, create, three};
 
-/// `transaction.timeout.ms`, and the additional time within which the coordinator must have ended the transaction.
+/// `transaction.timeout.ms`, and the extra time within which the coordinator must have aborted the transaction.
 pub(crate) const OPEN_AT_MOST: Duration = Duration::from_secs(6);
 pub(crate) const GRACE: Duration = Duration::from_secs(30);
 const COORDINATORS: usize = 3;
 
-/// Starts three nodes and uses each kind of coordinator once, because the first request creates its topic.
+/// Starts three nodes and uses each kind of coordinator once, because the first request creates the coordinator's
+/// internal topic.
 pub(crate) fn three_with_coordinators() -> Result<Cluster> {
     let cluster = three()?;
     let mut driver = Driver::start(cluster.bootstrap())?;
@@ -34,7 +36,7 @@ pub(crate) fn three_with_coordinators() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// One copy of a topic.
+/// A job that copies one topic to another in transactions.
 pub(crate) struct Copy {
     from: String,
     to: String,
@@ -45,10 +47,10 @@ pub(crate) struct Copy {
 }
 
 impl Copy {
-    /// Creates a copy with its transaction coordinator on node 1, its group coordinator on node 2, and a leader of
-    /// its output on node 3.
+    /// Creates a job with its transaction coordinator on node 1, its group coordinator on node 2, and the leader of one
+    /// output partition on node 3.
     pub(crate) fn new(cluster: &Cluster, number: u32, aborts: bool) -> Result<Self> {
-        // A node that was down must be in the ISR again before it can lead.
+        // A node that was down must rejoin the ISR before it can become leader.
         wait_until("preferred leaders", LIMIT, || {
             cluster.ottla(&["partition", "elect"], "").is_ok()
         })?;
@@ -86,7 +88,7 @@ impl Copy {
         copy
     }
 
-    /// Copies in the background, all records or `count` of them.
+    /// Copies `count` records, or all records, on a background thread.
     pub(crate) fn start<'scope>(
         &self,
         scope: &'scope Scope<'scope, '_>,
@@ -97,7 +99,7 @@ impl Copy {
         scope.spawn(move || driver.call(&command))
     }
 
-    /// Returns how many records the group has committed, according to one broker.
+    /// Returns the sum of the group's committed offsets, as reported by one broker.
     fn progress(&self, cluster: &Cluster, asked: u64) -> Option<u64> {
         let describe = ["--timeout", "5", "--output", "json", "group", "describe", &self.group];
         let text = ottla_at(cluster.bootstrap_of(asked), &describe, "").ok()?;
@@ -106,7 +108,7 @@ impl Copy {
         Some(offsets.iter().filter_map(|one| one["committed"].as_u64()).sum())
     }
 
-    /// Waits until `more` further records are copied, or the copy has ended.
+    /// Waits until `more` additional records have been copied or the job has finished.
     pub(crate) fn wait_for_more(
         &self,
         cluster: &Cluster,
@@ -115,14 +117,15 @@ impl Copy {
         is_over: impl Fn() -> bool,
     ) -> Result<()> {
         let before = wait_for("the group's offsets", LIMIT, || self.progress(cluster, asked))?;
-        wait_until("more copies", LIMIT, || {
+        wait_until("more records to be copied", LIMIT, || {
             is_over() || self.progress(cluster, asked).is_some_and(|now| before + more <= now)
         })
     }
 
-    /// Waits until the copier has no open transaction: it has ended, or the coordinator aborted it after its timeout.
+    /// Waits until the job has no open transaction, because it completed or the coordinator aborted it after its
+    /// timeout.
     pub(crate) fn wait_for_end(&self, cluster: &Cluster) -> Result<()> {
-        wait_until("the end of its transaction", OPEN_AT_MOST + GRACE, || {
+        wait_until("the transaction to complete", OPEN_AT_MOST + GRACE, || {
             let describe = ["--output", "json", "txn", "describe", &self.id];
             let text = cluster.ottla(&describe, "").unwrap_or_default();
             let found: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -132,7 +135,7 @@ impl Copy {
     }
 
     pub(crate) fn check(&self, cluster: &Cluster, records: u32) -> Result<()> {
-        wait_until("no open transaction", OPEN_AT_MOST + GRACE, || {
+        wait_until("all transactions to complete", OPEN_AT_MOST + GRACE, || {
             let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
             open.is_ok_and(|open| open.trim() == "[]")
         })?;
@@ -144,7 +147,7 @@ impl Copy {
         let expected = usize::try_from(records)?;
         ensure!(
             (found.len(), different.len()) == (expected, expected),
-            "{} records, {} different of {expected}",
+            "got {} records ({} distinct), expected {expected}",
             found.len(),
             different.len()
         );
@@ -152,7 +155,7 @@ impl Copy {
     }
 }
 
-/// Returns a name whose coordinator is this node.
+/// Returns an id with the prefix `name` whose coordinator is `node`.
 pub(crate) fn named(cluster: &Cluster, topic: &str, name: &str, node: u64) -> Result<String> {
     let partitions = cluster.wait_in_sync(topic)?;
     let led = |name: &String| {
@@ -161,10 +164,12 @@ pub(crate) fn named(cluster: &Cluster, topic: &str, name: &str, node: u64) -> Re
         partition.leader.filter(|leader| *leader == node)
     };
     let mut names = (0..1000).map(|number| format!("{name}-{number}"));
-    names.find(|name| led(name).is_some()).with_context(|| format!("node {node} leads nothing"))
+    names
+        .find(|name| led(name).is_some())
+        .with_context(|| format!("node {node} leads no coordinator partition"))
 }
 
-/// Waits for the end of a copy.
+/// Waits for a copy job to finish.
 pub(crate) fn join(copying: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
-    copying.join().ok().context("the copier panicked")?
+    copying.join().ok().context("the copy job panicked")?
 }

@@ -1,7 +1,7 @@
-//! Requests that the network delivers late, when the client has long continued without them.
+//! Requests that the network delivers late, long after the client has moved on.
 //!
-//! A proxy holds one request; the client repeats it on another connection, or gives up. Later the proxy delivers it.
-//! Apache Kafka 4.3.1 passes the same tests (`OTTLA_CONFORMANCE_TARGET=kafka`).
+//! A proxy holds one request while the client retries it on another connection or times out. The proxy delivers the
+//! request later. Apache Kafka 4.3.1 passes the same tests (`OTTLA_CONFORMANCE_TARGET=kafka`).
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_codec::Str;
@@ -41,7 +41,7 @@ impl Scene {
 
     fn step(&mut self, step: &str, more: Value) -> Result<()> {
         let mut command = json!({"do": "producer", "name": "p", "step": step});
-        let fields = command.as_object_mut().context("an object")?;
+        let fields = command.as_object_mut().context("the command is not an object")?;
         fields.extend(more.as_object().cloned().unwrap_or_default());
         self.producer.call(&command).map(drop)
     }
@@ -57,7 +57,7 @@ impl Scene {
             found["offset"].as_u64().with_context(|| found.to_string())
         };
         let setup = &mut self.setup;
-        wait_until("no open transaction", LIMIT, || {
+        wait_until("all transactions to complete", LIMIT, || {
             end(setup, "read_committed")
                 .is_ok_and(|stable| end(setup, "read_uncommitted").is_ok_and(|last| stable == last))
         })?;
@@ -67,7 +67,7 @@ impl Scene {
         Ok(seen.iter().filter_map(|record| record["value"].as_str().map(str::to_owned)).collect())
     }
 
-    /// Returns the producer's id and epoch, as the partition's leader knows them.
+    /// Returns the producer id and epoch, as reported by the partition leader.
     fn credentials(&mut self) -> Result<(i64, i16)> {
         let found =
             self.setup.call(json!({"do": "describeProducers", "topic": "t", "partition": 0}))?;
@@ -108,8 +108,8 @@ fn an_end_that_is_late_ends_no_later_transaction() -> Result<()> {
     Ok(())
 }
 
-/// J19 (KIP-890): records arrive after their transaction was aborted. They open no new transaction, neither with an
-/// epoch for each transaction nor without.
+/// J19 (KIP-890): records arrive after their transaction was aborted. They do not open a new transaction, with or
+/// without per-transaction epoch bumps.
 #[test]
 fn records_that_are_late_open_no_transaction() -> Result<()> {
     ensure_java!();
@@ -123,9 +123,9 @@ fn records_that_are_late_open_no_transaction() -> Result<()> {
         scene.send("counts")?;
         scene.step("commit", json!({}))?;
         scene.step("begin", json!({}))?;
-        // The client sends the records twice, and gives up.
+        // The client sends the records twice and then times out.
         let held = [(); 2].map(|()| scene.proxy.hold(ApiKey::Produce));
-        ensure!(scene.send("lost").is_err(), "it cannot have arrived");
+        ensure!(scene.send("lost").is_err(), "the send should fail while its requests are held");
         scene.step("abort", json!({}))?;
         for one in held.iter().filter_map(|held| held.try_recv().ok()) {
             let answer: ProduceResponse = one.release()?;
@@ -139,8 +139,8 @@ fn records_that_are_late_open_no_transaction() -> Result<()> {
     Ok(())
 }
 
-/// J06: a coordinator's marker for a transaction that ended long ago arrives while the next one is open. J21
-/// (KAFKA-9600): a producer can end a transaction only with the current epoch.
+/// J06: a coordinator's marker for a long-completed transaction arrives while the next one is open. J21 (KAFKA-9600): a
+/// producer can end a transaction only with the current epoch.
 #[test]
 fn nobody_ends_a_transaction_in_another_epoch() -> Result<()> {
     ensure_java!();
@@ -183,8 +183,8 @@ fn nobody_ends_a_transaction_in_another_epoch() -> Result<()> {
     Ok(())
 }
 
-/// J20 (KAFKA-19690): a producer whose transaction timed out is told that its epoch is old, and not that the state of
-/// its transaction is invalid.
+/// J20 (KAFKA-19690): a producer whose transaction timed out gets a stale-epoch error, not an invalid-transaction-state
+/// error.
 #[test]
 fn a_client_that_comes_back_hears_of_its_epoch() -> Result<()> {
     ensure_java!();
@@ -210,8 +210,8 @@ fn a_client_that_comes_back_hears_of_its_epoch() -> Result<()> {
     Ok(())
 }
 
-/// J03: the proxy drops every third answer, and the producer sends these records again. They are stored once, and in
-/// order, with several requests in flight.
+/// J03: the proxy drops every third response, and the producer retries those batches. They are stored once and in
+/// order, even with several requests in flight.
 #[test]
 fn answers_that_are_lost_repeat_nothing() -> Result<()> {
     const RECORDS: usize = 10_000;
@@ -220,7 +220,7 @@ fn answers_that_are_lost_repeat_nothing() -> Result<()> {
     setup.topic("t", 1)?;
     let proxy = Proxy::start(setup.node.bootstrap())?;
     proxy.lose_answers(ApiKey::Produce, 3);
-    // Idempotent, with five requests in flight, the defaults of producers; many small batches.
+    // Producer defaults (idempotent, five requests in flight), with many small batches.
     let config =
         json!({"batch.size": "2000", "retry.backoff.ms": "5", "reconnect.backoff.ms": "5"});
     let generate = json!({"count": RECORDS, "size": 40, "partitions": 1});
@@ -232,12 +232,16 @@ fn answers_that_are_lost_repeat_nothing() -> Result<()> {
     assert_eq!(seen.len(), RECORDS);
     for (number, record) in seen.iter().enumerate() {
         let value = record["value"].as_str().unwrap_or_default();
-        ensure!(value.starts_with(&format!("record {number} ")), "{value} is number {number}");
+        ensure!(
+            value.starts_with(&format!("record {number} ")),
+            "unexpected value at position {number}: {value}"
+        );
     }
     Ok(())
 }
 
-/// J14: a partition forgets an idle producer, and one whose records were deleted; both can continue.
+/// J14: a producer can continue after the partition expired its state for being idle, and after its records were
+/// deleted.
 #[test]
 fn a_producer_that_was_forgotten_goes_on() -> Result<()> {
     ensure_java!();
@@ -264,7 +268,7 @@ fn a_producer_that_was_forgotten_goes_on() -> Result<()> {
         step(&mut driver, "begin", json!({}))?;
         step(&mut driver, "send", json!({"topic": "t", "value": value}))?;
         step(&mut driver, "commit", json!({}))?;
-        wait_until("the producer to be forgotten", LIMIT, || {
+        wait_until("the producer state to expire", LIMIT, || {
             producers(&mut setup).is_ok_and(|count| count == 0)
         })?;
         setup.call(json!({"do": "deleteRecords", "topic": "t", "partition": 0, "before": -1}))?;

@@ -1,10 +1,10 @@
-//! Copies records from topic to topic while a client, a coordinator or a leader is killed, paused, restarted or cut
-//! off: every record arrives, and arrives once. This has rows J07, J08 and J09: a coordinator or a leader fails
-//! during transactions, or two nodes both believe to be the coordinator.
+//! Copies records between topics while a client, a coordinator or a leader is killed, paused, restarted or isolated.
+//! Every record must arrive exactly once. Covers rows J07, J08 and J09: a coordinator or leader fails during
+//! transactions, or two nodes both believe they are the coordinator.
 //!
-//! `OTTLA_MATRIX=all` runs every combination with 20,000 records each, `OTTLA_MATRIX=Cut,Leader` those of this fault
-//! and this victim; otherwise each fault and each victim comes once, in pairs that the seed decides. `OTTLA_COPIED`
-//! sets another number of records.
+//! `OTTLA_MATRIX=all` runs every combination with 20,000 records each, and `OTTLA_MATRIX=Cut,Leader` the combinations
+//! with this fault and victim. By default each fault and each victim occurs once, paired according to the seed.
+//! `OTTLA_COPIED` overrides the number of records.
 
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Instant;
@@ -18,21 +18,21 @@ use super::copy::{Copy, join, three_with_coordinators};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// SIGKILL, followed by a start.
+    /// SIGKILL, followed by a restart.
     Kill,
     /// SIGSTOP for longer than the transaction timeout.
     Stop,
-    /// An orderly stop, followed by a start.
+    /// A clean shutdown, followed by a restart.
     Restart,
-    /// Its connections stay open but pass no data.
+    /// The victim's connections stay open but carry no data.
     Cut,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Victim {
-    /// The client that copies.
+    /// The client that runs the copy job.
     Client,
-    /// The transaction's coordinator.
+    /// The transaction coordinator.
     Coordinator,
     /// The leader of a partition of the output topic.
     Leader,
@@ -47,7 +47,7 @@ const VICTIMS: [Victim; 4] = [Victim::Client, Victim::Coordinator, Victim::Leade
 struct Cell {
     fault: Fault,
     victim: Victim,
-    /// Every other transaction is aborted.
+    /// Whether every second transaction is aborted.
     aborts: bool,
 }
 
@@ -101,7 +101,7 @@ fn every_record_arrives_once_whatever_fails() -> Result<()> {
                 Ok(report) => report,
                 Err(error) => {
                     failed.push(format!("{cell:?} with version {version}: {error:#}"));
-                    // Undoes the faults, so that the next combination starts with a working cluster.
+                    // Undo the faults, so that the next combination starts with a healthy cluster.
                     cluster.order("heal")?;
                     for node in cluster.ids() {
                         cluster.cont(node).or_else(|_| cluster.start_node(node)).ok();
@@ -122,7 +122,7 @@ fn every_record_arrives_once_whatever_fails() -> Result<()> {
     cluster.stop()
 }
 
-/// `transaction.version` is lowered and raised again while a client copies.
+/// `transaction.version` is downgraded and upgraded while a copy job runs.
 #[test]
 fn transaction_version_changes_under_way() -> Result<()> {
     ensure_java!();
@@ -184,7 +184,7 @@ fn play(cluster: &Cluster, copy: &Copy, cell: Cell, records: u32) -> Result<Valu
     })
 }
 
-/// Injects the fault into the client, and lets it continue or starts another one in its place.
+/// Injects the fault into the client, then resumes it or starts a replacement.
 fn hit_client<'scope>(
     cluster: &Cluster,
     copy: &Copy,

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use super::{create, three};
 
 const WORDS: u64 = 7;
-/// Lines of two words that are written between two faults.
+/// The number of two-word lines produced between faults.
 const LINES: u64 = 700;
 const LIMIT: Duration = Duration::from_secs(150);
 
-/// Returns all counts of each word, in the order in which a reader of committed records gets them.
+/// Returns all counts of each word, in the order in which a `read_committed` consumer sees them.
 fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
     let consume = [
         "consume",
@@ -36,7 +36,7 @@ fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
     Ok(counts)
 }
 
-/// Starts a process of the application; its state stays in the folder for the next process.
+/// Starts an application instance. Its state directory is kept for the next instance with the same name.
 fn start(cluster: &Cluster, folder: &Folder, name: &str, protocol: &str) -> Result<Driver> {
     let mut driver = Driver::start(cluster.bootstrap())?;
     let mut config = json!({
@@ -77,7 +77,7 @@ impl Words {
         self.cluster.ottla(&["produce", "lines"], &lines).map(drop)
     }
 
-    /// Writes more, and waits until all is counted.
+    /// Produces more input and waits until all of it has been counted.
     fn goes_on(&mut self) -> Result<()> {
         self.write()?;
         wait_until("all words to be counted", LIMIT, || {
@@ -86,7 +86,7 @@ impl Words {
         })
     }
 
-    /// Kills the brokers one after the other, among them every coordinator.
+    /// Kills and restarts each broker in turn, and thereby every coordinator.
     fn lose_brokers(&mut self) -> Result<()> {
         for node in self.cluster.ids() {
             self.write()?;
@@ -98,7 +98,7 @@ impl Words {
         self.goes_on()
     }
 
-    /// Each word is counted from 1 on without a gap or a repetition.
+    /// Checks that each word's counts run from 1 without gaps or duplicates.
     fn check(self) -> Result<()> {
         let found = counts(&self.cluster)?;
         assert_eq!(found.values().map(|counts| counts.len() as u64).sum::<u64>(), self.written);
@@ -109,7 +109,8 @@ impl Words {
         self.cluster.stop()
     }
 
-    /// Waits until so many members have the six tasks, and a standby of each with state if there is room for it.
+    /// Waits until the group is stable with `members` members and six active tasks, plus a standby for each stateful
+    /// task if there is more than one member.
     fn settles_with(&self, members: usize) -> Result<()> {
         let mut last = String::new();
         let settled = wait_until("a stable group", LIMIT, || {
@@ -128,7 +129,7 @@ impl Words {
     }
 }
 
-/// Two processes share the work. One is killed and restarted with its state, and then the brokers are.
+/// Two instances share the work. One is killed and restarted with its state, and then each broker is.
 #[test]
 fn words_are_counted_exactly_while_the_application_and_brokers_die() -> Result<()> {
     ensure_java!();
@@ -146,8 +147,8 @@ fn words_are_counted_exactly_while_the_application_and_brokers_die() -> Result<(
     words.check()
 }
 
-/// The application stops with the classic protocol and goes on in a streams group. It grows to five processes, of which
-/// two are killed and two stop; the brokers are killed meanwhile.
+/// The application stops using the classic protocol and resumes in a streams group. It scales to five instances, of
+/// which two are killed and two shut down, while the brokers are killed in turn.
 #[test]
 fn a_streams_group_counts_exactly_while_it_grows_shrinks_and_loses_brokers() -> Result<()> {
     ensure_java!();

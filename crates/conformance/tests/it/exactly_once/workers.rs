@@ -1,5 +1,4 @@
-//! Several clients at once: members of one group that copy together, and clients that are all killed within a
-//! transaction.
+//! Concurrent clients: group members that share a copy job, and clients that are all killed mid-transaction.
 
 use std::time::Duration;
 
@@ -12,9 +11,9 @@ use super::copy::{Copy, GRACE, OPEN_AT_MOST, join, named, three_with_coordinator
 
 const RECORDS: u32 = 5_000;
 
-/// J10, J22: three members of a group share the copying, one of them static. The coordinator of the first member's
-/// transactions is cut off during a commit, and the second member is killed: the group rebalances while a transaction
-/// has offsets that are not committed yet. The member that gets the partition waits for the end of that transaction.
+/// J10, J22: three group members, one of them static, share a copy job. The first member's transaction coordinator is
+/// isolated during a commit, and the second member is killed, so the group rebalances while a transaction has pending
+/// offsets. The partition's new owner waits for that transaction to complete.
 #[test]
 fn members_of_a_group_share_the_copying() -> Result<()> {
     ensure_java!();
@@ -27,7 +26,7 @@ fn members_of_a_group_share_the_copying() -> Result<()> {
             let mut command = copy.command(None);
             command["config"]["transactional.id"] =
                 json!(named(&cluster, "__transaction_state", "worker", number)?);
-            // Small transactions, so that the copying lasts until all faults have happened.
+            // Use small transactions, so that the job outlasts all faults.
             command["poll"] = json!("25");
             if number == 3 {
                 command["instance"] = json!("static");
@@ -41,7 +40,7 @@ fn members_of_a_group_share_the_copying() -> Result<()> {
         copy.wait_for_more(&cluster, 2, 500, || false)?;
         cluster.order("cut/1")?;
         signal_to(second_pid, Signal::KILL)?;
-        ensure!(join(second).is_err(), "it was killed");
+        ensure!(join(second).is_err(), "the killed member should fail");
         copy.wait_for_more(&cluster, 2, 500, || first.is_finished() || third.is_finished())?;
         cluster.order("heal")?;
         let (_, fourth) = start(2)?;
@@ -54,8 +53,8 @@ fn members_of_a_group_share_the_copying() -> Result<()> {
     cluster.stop()
 }
 
-/// J11: clients are killed at every step of a transaction, and then each node is. No transaction holds readers back
-/// for longer than its timeout.
+/// J11: clients are killed at every step of a transaction, and then each node is. No transaction blocks consumers for
+/// longer than its timeout.
 #[test]
 fn nothing_hangs_after_clients_die_at_any_step() -> Result<()> {
     const STEPS: [&[&str]; 6] = [
@@ -85,10 +84,14 @@ fn nothing_hangs_after_clients_die_at_any_step() -> Result<()> {
         cluster.kill9(node)?;
         cluster.start_node(node)?;
     }
-    wait_until("no open transaction", OPEN_AT_MOST + GRACE + Duration::from_secs(10), || {
-        let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
-        open.is_ok_and(|open| open.trim() == "[]")
-    })?;
+    wait_until(
+        "all transactions to complete",
+        OPEN_AT_MOST + GRACE + Duration::from_secs(10),
+        || {
+            let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
+            open.is_ok_and(|open| open.trim() == "[]")
+        },
+    )?;
     let hanging = cluster.ottla(&["--output", "json", "txn", "list"], "")?;
     ensure!(!hanging.contains("Ongoing") && !hanging.contains("Prepare"), "{hanging}");
     cluster.stop()

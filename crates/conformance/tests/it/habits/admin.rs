@@ -1,4 +1,4 @@
-//! Requests that user interfaces, Connect, Streams and others send when they start.
+//! Requests that UIs, Connect, Streams and other applications send at startup.
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{ensure_java, run_tool};
@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use super::World;
 
-/// Materialize, Debezium, Kafbat and others read these configs of a broker.
+/// Materialize, Debezium, Kafbat and others read these broker configs.
 #[test]
 fn broker_configs_have_what_programs_look_up() -> Result<()> {
     let mut world = World::with(NodeOptions::default().with("num.partitions", "3"))?;
@@ -32,13 +32,13 @@ fn broker_configs_have_what_programs_look_up() -> Result<()> {
     for (name, wanted) in expected {
         ensure!(value(name) == Some(json!(wanted)), "{name}: {:?}", value(name));
     }
-    // Kafka does not have the configs that begin with `ottla.`.
+    // Configs with the prefix `ottla.` do not exist in Kafka.
     let of_kafka =
         |config: &&Json| !config["name"].as_str().is_some_and(|n| n.starts_with("ottla."));
     for config in configs.iter().filter(of_kafka) {
         let kinds = [&config["configSource"], &config["configType"], &config["isSensitive"]];
         ensure!(kinds.iter().all(|kind| !kind.is_null()), "{config}");
-        ensure!(config["configType"] != 0, "a type that is unknown: {config}");
+        ensure!(config["configType"] != 0, "unknown config type: {config}");
     }
     Ok(())
 }
@@ -60,7 +60,8 @@ fn every_config_of_a_topic_is_described() -> Result<()> {
     Ok(())
 }
 
-/// KIP-464: -1 selects the broker's defaults. `validateOnly` creates nothing; a created topic is there at once.
+/// KIP-464: -1 selects the broker's defaults. `validateOnly` creates nothing, and a created topic is visible
+/// immediately.
 #[test]
 fn topics_take_the_brokers_defaults() -> Result<()> {
     let mut world = World::with(NodeOptions::default().with("num.partitions", "4"))?;
@@ -106,11 +107,11 @@ fn configs_are_appended_to_and_subtracted_from() -> Result<()> {
     };
     assert_eq!(change(&mut world, 2, "compact")?, 0);
     is(&mut world, "delete,compact")?;
-    assert_eq!(change(&mut world, 2, "compact")?, 0, "a second time");
+    assert_eq!(change(&mut world, 2, "compact")?, 0, "appending a value twice");
     is(&mut world, "delete,compact")?;
     assert_eq!(change(&mut world, 3, "delete")?, 0);
     is(&mut world, "compact")?;
-    assert_eq!(change(&mut world, 3, "delete")?, 0, "what is not in it");
+    assert_eq!(change(&mut world, 3, "delete")?, 0, "subtracting an absent value");
     is(&mut world, "compact")?;
     Ok(())
 }
@@ -125,7 +126,7 @@ fn topic_names_have_up_to_249_characters() -> Result<()> {
         let topic = json!({"topics": [{"name": bad, "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000});
         let refused = world.ask(&format!("CreateTopics 7 {topic}"))?;
         ensure!(refused["topics"][0]["errorCode"] == 17, "{bad:?}: {refused}");
-        // A metadata request with automatic creation does not create it either.
+        // A Metadata request with auto-creation does not create the topic either.
         let asked = json!({"topics": [{"name": bad}], "allowAutoTopicCreation": true});
         let metadata = world.ask(&format!("Metadata 9 {asked}"))?;
         ensure!(metadata["topics"][0]["errorCode"] == 17, "{bad:?}: {metadata}");
@@ -133,7 +134,7 @@ fn topic_names_have_up_to_249_characters() -> Result<()> {
     Ok(())
 }
 
-/// Whole pages of AKHQ, Kpow and others fail if one broker does not answer.
+/// Entire pages of AKHQ, Kpow and other UIs fail if one broker does not respond.
 #[test]
 fn log_dirs_are_described_in_every_version() -> Result<()> {
     let mut world = World::start()?;
@@ -144,7 +145,7 @@ fn log_dirs_are_described_in_every_version() -> Result<()> {
         let dirs = answer["results"].as_array().cloned().context("directories")?;
         ensure!(dirs.len() == 1 && dirs[0]["errorCode"] == 0, "{answer}");
         let topics = dirs[0]["topics"].as_array().cloned().unwrap_or_default();
-        let own = topics.iter().find(|t| t["name"] == "t").context("the topic")?;
+        let own = topics.iter().find(|t| t["name"] == "t").context("the topic is missing")?;
         let size = |index: i64| {
             let partitions = own["partitions"].as_array().into_iter().flatten();
             let mut found = partitions.filter(|p| p["partitionIndex"] == json!(index));
@@ -166,8 +167,8 @@ fn log_dirs_are_described_in_every_version() -> Result<()> {
     Ok(())
 }
 
-/// Interfaces use this request to find out whether there are ACLs: the answer must be SECURITY_DISABLED, not an empty
-/// list or a closed connection.
+/// UIs use this request to detect ACL support. The response must be SECURITY_DISABLED, not an empty list or a closed
+/// connection.
 #[test]
 fn acls_without_an_authorizer_are_disabled() -> Result<()> {
     ensure_java!();
@@ -195,7 +196,8 @@ fn the_cluster_names_its_controller_and_its_version() -> Result<()> {
     let mut world = World::start()?;
     let cluster = world.ask(r#"DescribeCluster 1 {"includeClusterAuthorizedOperations": true}"#)?;
     ensure!(cluster["controllerId"] == 1 && cluster["brokers"][0]["brokerId"] == 1, "{cluster}");
-    // Without an authorizer everything is allowed; -2147483648 would mean that the request did not ask for it.
+    // Without an authorizer everything is allowed. -2147483648 would mean that authorized operations were not
+    // requested.
     ensure!(
         cluster["clusterAuthorizedOperations"].as_i64().is_some_and(|bits| bits > 0),
         "{cluster}"
@@ -215,7 +217,7 @@ fn the_cluster_names_its_controller_and_its_version() -> Result<()> {
     Ok(())
 }
 
-/// Other requests of Kafbat, Console, Cruise Control and rpk; APIs that are not offered must not be listed either.
+/// Other requests that Kafbat, Console, Cruise Control and rpk send. Unsupported APIs must not be advertised.
 #[test]
 fn calls_of_user_interfaces_are_answered() -> Result<()> {
     let mut world = World::start()?;

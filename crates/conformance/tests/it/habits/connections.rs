@@ -1,4 +1,4 @@
-//! Connections: version negotiation, advertised addresses, IPv4 and IPv6, idle timeouts, order of answers.
+//! Connections: version negotiation, advertised addresses, IPv4 and IPv6, idle timeouts and response ordering.
 
 use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
@@ -14,8 +14,8 @@ use serde_json::{Value as Json, json};
 
 use super::{SETTLE, World, ask};
 
-/// Clients newer than the broker first ask in a version that it lacks: the answer has the format of version 0, the
-/// error UNSUPPORTED_VERSION and the supported versions, and the connection stays open.
+/// A client that is newer than the broker first sends an unsupported version. The response uses version 0 and contains
+/// UNSUPPORTED_VERSION and the supported versions, and the connection stays open.
 #[test]
 fn api_versions_answers_any_version() -> Result<()> {
     let world = World::start()?;
@@ -24,7 +24,11 @@ fn api_versions_answers_any_version() -> Result<()> {
         let body = client.exchange(ApiKey::ApiVersions, version, b"\x01\x02\x03")?;
         let answer: ApiVersionsResponse = decode_exact(body, 0)?;
         ensure!(answer.error_code == 35, "version {version}: {answer:?}");
-        let own = answer.api_keys.iter().find(|api| api.api_key == 18).context("its own range")?;
+        let own = answer
+            .api_keys
+            .iter()
+            .find(|api| api.api_key == 18)
+            .context("ApiVersions is not listed")?;
         ensure!((own.min_version, own.max_version >= 4) == (0, true), "{own:?}");
     }
     let request = ApiVersionsRequest {
@@ -32,7 +36,7 @@ fn api_versions_answers_any_version() -> Result<()> {
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    // The header of this answer has no tags though the body has: old clients must be able to read it.
+    // The response header has no tagged fields even though the body does, so that old clients can parse it.
     let answer: ApiVersionsResponse = client.call(ApiKey::ApiVersions, 3, &request)?;
     ensure!(answer.error_code == 0 && answer.api_keys.len() > 30, "{answer:?}");
     Ok(())
@@ -59,13 +63,13 @@ fn produce_is_listed_from_version_0() -> Result<()> {
     Ok(())
 }
 
-/// Clients with a configured Kafka version (sarama, kafka-go) send their first request without negotiation, in old
-/// versions.
+/// Clients with a configured Kafka version (sarama, kafka-go) skip ApiVersions and send old request versions straight
+/// away.
 #[test]
 fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
     let mut world = World::start()?;
     world.topic("t", 1, "")?;
-    // What sarama sends for Kafka 2.1, each as the first request of a connection.
+    // The requests that sarama sends for Kafka 2.1, each as the first request on a connection.
     let requests = [
         r#"Metadata 5 {"topics": [{"name": "t"}]}"#,
         r#"Produce 7 {"acks": -1, "timeoutMs": 20000, "topicData": [{"name": "t", "partitionData": [{"index": 0, "records": "batch:count=2"}]}]}"#,
@@ -79,16 +83,17 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
     for request in requests {
         ask(&mut Side::connect(&world.node)?, request).with_context(|| request.to_string())?;
     }
-    // The client id is in ISO 8859-1 and so is not valid UTF-8.
+    // The client id is encoded as ISO 8859-1, so it is not valid UTF-8.
     let frame = frame(ApiKey::ListGroups, 1, 1, &[])?;
     let frame: Vec<u8> = frame.into_iter().map(|b| if b == b'w' { 0xfc } else { b }).collect();
     ensure!(frame.contains(&0xfc), "the client id has no `w` to replace");
     let answers = RawClient::connect(world.node.bootstrap())?.blurt(&frame, SETTLE);
-    ensure!(answers == 1, "it was not answered");
+    ensure!(answers == 1, "the request got no response");
     Ok(())
 }
 
-/// Clients push metrics to brokers that list these APIs (KIP-714): Kafka does so only with a plugin, Ottla always.
+/// Clients push metrics to brokers that advertise these APIs (KIP-714). Kafka advertises them only with a plugin, Ottla
+/// always.
 #[test]
 fn telemetry_is_listed_with_a_receiver() -> Result<()> {
     let mut world = World::start()?;
@@ -104,14 +109,14 @@ fn an_idle_connection_is_closed_and_a_busy_one_is_not() -> Result<()> {
     let mut idle = TcpStream::connect(world.node.bootstrap())?;
     idle.set_read_timeout(Some(Duration::from_millis(200)))?;
     let mut busy = Side::connect(&world.node)?;
-    let closed = ottla_testkit::wait_until("the end of the idle one", SETTLE, || {
+    let closed = ottla_testkit::wait_until("the idle connection to be closed", SETTLE, || {
         assert!(ask(&mut busy, "ApiVersions 0").is_ok(), "{}", world.node.tail());
         matches!(idle.read(&mut [0; 1]), Ok(0))
     });
     closed.with_context(|| world.node.tail())
 }
 
-/// Answers name the advertised address, not the one on which the broker listens.
+/// Responses contain the advertised address, not the bind address.
 #[test]
 fn clients_are_sent_to_the_advertised_address() -> Result<()> {
     let advertised = "PLAINTEXT://kafka.example:12345";
@@ -132,7 +137,7 @@ fn clients_are_sent_to_the_advertised_address() -> Result<()> {
 /// librdkafka first tries ::1 for `localhost`.
 #[test]
 fn localhost_is_served_over_both_families() -> Result<()> {
-    // Java binds only the first address of the name.
+    // Java binds only the first address that the name resolves to.
     if Kind::target() == Kind::Ottla { both_families("localhost") } else { Ok(()) }
 }
 
@@ -165,7 +170,7 @@ fn both_families(host: &str) -> Result<()> {
     Ok(())
 }
 
-/// Requests that arrive in one packet are answered in order.
+/// Responses to pipelined requests arrive in request order.
 #[test]
 fn answers_come_in_the_order_of_requests() -> Result<()> {
     let mut world = World::start()?;
@@ -181,7 +186,7 @@ fn answers_come_in_the_order_of_requests() -> Result<()> {
         let mut head = [0; 8];
         stream.read_exact(&mut head)?;
         let length = u64::from(u32::from_be_bytes(head[..4].try_into()?));
-        ensure!(head[4..] == id.to_be_bytes(), "answer {id}: {head:?}");
+        ensure!(head[4..] == id.to_be_bytes(), "response {id}: {head:?}");
         std::io::copy(&mut (&stream).take(length - 4), &mut std::io::sink())?;
     }
     Ok(())

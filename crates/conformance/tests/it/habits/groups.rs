@@ -1,4 +1,4 @@
-//! Groups of programs that are not consumers: opaque metadata, members that join at the same time, unusual names.
+//! Groups of applications other than consumers: opaque metadata, concurrent joins and unusual group ids.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use serde_json::{Value as Json, json};
 
 use super::{World, ask};
 
-/// Waits for the coordinator, as clients do: the first FindCoordinator request creates its topic.
+/// Waits for the coordinator, as clients do. The first FindCoordinator request creates the offsets topic.
 fn coordinator(world: &mut World) -> Result<()> {
     world.ask("FindCoordinator 3 {\"keyType\": 0, \"key\": \"g\"}\n  until errorCode = 0").map(drop)
 }
 
-/// A member that joins and syncs on a connection of its own.
+/// A member that joins and syncs on its own connection.
 struct Member {
     side: Side,
     group: String,
@@ -47,10 +47,10 @@ impl Member {
                 _ => anyhow::bail!("{answer}"),
             }
         }
-        anyhow::bail!("{} is never let in", self.group)
+        anyhow::bail!("failed to join group {}", self.group)
     }
 
-    /// Syncs; `given` are pairs of member id and assignment.
+    /// Sends SyncGroup. `given` contains pairs of member id and assignment.
     fn sync(&mut self, generation: &Json, given: &[(String, &str)]) -> Result<Json> {
         let given: Vec<Json> =
             given.iter().map(|(id, bytes)| json!({"memberId": id, "assignment": bytes})).collect();
@@ -59,8 +59,8 @@ impl Member {
     }
 }
 
-/// The metadata and assignments of Connect, schema registries and others have formats of their own: the broker does
-/// not parse them, and gives each member its own assignment, also an empty one.
+/// Connect, schema registries and others use their own formats for metadata and assignments. The broker does not parse
+/// them, and returns each member's assignment to it, even an empty one.
 #[test]
 fn what_members_say_is_opaque_and_each_gets_its_own() -> Result<()> {
     let mut world = World::start()?;
@@ -71,7 +71,7 @@ fn what_members_say_is_opaque_and_each_gets_its_own() -> Result<()> {
         let mut leader = Member::new(&world, &group, kind)?;
         let first = leader.join("ffff00fe")?;
         let mut other = Member::new(&world, &group, kind)?;
-        // The join waits for the first member, which joins again when a heartbeat tells it of the rebalance.
+        // The join blocks until the first member rejoins, which it does once a heartbeat reports the rebalance.
         let waiter = std::thread::spawn(move || (other.join("00"), other));
         let beat =
             json!({"groupId": group, "generationId": first["generationId"], "memberId": leader.id});
@@ -79,7 +79,7 @@ fn what_members_say_is_opaque_and_each_gets_its_own() -> Result<()> {
         leader.sync(&first["generationId"], &[])?;
         ask(&mut leader.side, &told)?;
         let joined = leader.join("ffff00fe")?;
-        let (second, mut other) = waiter.join().ok().context("it panicked")?;
+        let (second, mut other) = waiter.join().ok().context("the joining thread panicked")?;
         second?;
         let said: BTreeSet<&str> = joined["members"]
             .as_array()
@@ -101,7 +101,7 @@ fn what_members_say_is_opaque_and_each_gets_its_own() -> Result<()> {
     Ok(())
 }
 
-/// No member gets UNKNOWN_MEMBER_ID because others join at the same time.
+/// No member gets UNKNOWN_MEMBER_ID because others join concurrently.
 #[test]
 fn members_that_join_at_once_are_in_one_generation() -> Result<()> {
     let options = NodeOptions::default().with("group.initial.rebalance.delay.ms", "3000");
@@ -115,7 +115,7 @@ fn members_that_join_at_once_are_in_one_generation() -> Result<()> {
     let threads: Vec<_> = (0..8).map(join).collect::<Result<_>>()?;
     let mut members = Vec::new();
     for thread in threads {
-        members.push(thread.join().ok().context("it panicked")??);
+        members.push(thread.join().ok().context("a joining thread panicked")??);
     }
     let generations: BTreeSet<String> =
         members.iter().map(|(_, joined)| joined["generationId"].to_string()).collect();
@@ -161,14 +161,18 @@ fn commits_come_back_with_metadata_and_epoch() -> Result<()> {
     };
     assert_eq!(partition("one", 0), json!([11, 7, "\u{fc}ber one", 0]));
     assert_eq!(partition("one", 1), json!([0, -1, "", 0]));
-    assert_eq!(partition("one", 2), json!([-1, -1, "", 0]), "never committed, and no error");
+    assert_eq!(
+        partition("one", 2),
+        json!([-1, -1, "", 0]),
+        "a partition without a commit should not be an error"
+    );
     assert_eq!(partition("two", 0), json!([22, 7, "\u{fc}ber two", 0]));
     assert_eq!(partition("nobody", 0), json!([-1, -1, "", 0]));
     assert_eq!(group("nobody")["errorCode"], 0);
     Ok(())
 }
 
-/// Group ids may be any text; only an empty one is refused in JoinGroup.
+/// A group id may be any string. JoinGroup only rejects the empty string.
 #[test]
 fn group_names_may_be_any_text() -> Result<()> {
     let mut world = World::start()?;
@@ -209,7 +213,7 @@ fn group_names_may_be_any_text() -> Result<()> {
     check(&mut world)
 }
 
-/// Burrow, kminion and others read committed offsets from Kafka's internal topic.
+/// Burrow, kminion and others read committed offsets from `__consumer_offsets`.
 #[test]
 fn commits_are_records_that_kafkas_formatter_reads() -> Result<()> {
     ensure_java!();
@@ -226,7 +230,7 @@ fn commits_are_records_that_kafkas_formatter_reads() -> Result<()> {
             world.node.bootstrap(),
             "--topic",
             "__consumer_offsets",
-            // Partition 3 has the records of the tested group; this consumer's own group writes to another one.
+            // The group under test maps to partition 3. This consumer's own group maps to a different one.
             "--partition",
             "3",
             "--offset",

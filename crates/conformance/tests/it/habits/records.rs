@@ -1,4 +1,4 @@
-//! Records that are written and read: bytes, offsets, limits, sequence numbers.
+//! Producing and fetching records: bytes, offsets, size limits and sequence numbers.
 
 use std::io::{Read as _, Write as _};
 use std::time::Instant;
@@ -17,9 +17,9 @@ use serde_json::{Value as Json, json};
 
 use super::{World, ask, bytes};
 
-/// Length of a batch's header, after which its records begin.
+/// The length of a batch header, after which the records begin.
 const HEADER_BYTES: usize = 61;
-/// Positions of base offset and leader epoch, which the broker sets.
+/// The positions of the base offset and the leader epoch, which the broker sets.
 const OURS: [std::ops::Range<usize>; 2] = [0..8, 12..16];
 
 fn base_offset(batch: &[u8]) -> i64 {
@@ -40,7 +40,7 @@ fn a_fetch_inside_a_batch_returns_the_whole_batch() -> Result<()> {
     Ok(())
 }
 
-/// A fetch keeps to its limits, of the whole answer and of each partition, but always returns the first batch.
+/// A fetch respects both the response limit and the per-partition limit, but always returns the first batch.
 #[test]
 fn a_fetch_honours_its_limits_but_returns_a_batch() -> Result<()> {
     let mut world = World::start()?;
@@ -89,19 +89,19 @@ fn a_fetch_waits_for_its_bytes_and_no_longer_than_it_says() -> Result<()> {
     let answer = world.ask(&ask_for(500, 1))?;
     ensure!(begun.elapsed().as_millis() >= 450, "{:?}", begun.elapsed());
     ensure!(bytes(&answer["responses"][0]["partitions"][0]["records"]).is_empty(), "{answer}");
-    // This fetch would wait ten minutes, but new records end the wait.
+    // This fetch would wait for ten minutes, but new records complete it.
     let mut waiting = Side::connect(&world.node)?;
     let waiter = std::thread::spawn(move || ask(&mut waiting, &ask_for(600_000, 100)));
     while !waiter.is_finished() {
         world.produce("t", "batch:")?;
     }
-    let answer = waiter.join().ok().context("it panicked")??;
+    let answer = waiter.join().ok().context("the fetching thread panicked")??;
     let got = bytes(&answer["responses"][0]["partitions"][0]["records"]).len();
     ensure!(got >= 100, "{got}");
     Ok(())
 }
 
-/// More records are available than the answer may have, so the fetch must not wait for `minBytes`: it would take ten
+/// More data is available than fits in the response, so the fetch must not wait for `minBytes`, which would take ten
 /// minutes.
 #[test]
 fn a_fetch_that_is_behind_waits_for_nothing() -> Result<()> {
@@ -116,15 +116,16 @@ fn a_fetch_that_is_behind_waits_for_nothing() -> Result<()> {
         ))?;
         Ok(bytes(&answer["responses"][0]["partitions"][0]["records"]).len())
     };
-    // Whole batches do not fill the partition's limit exactly, nor that of the answer.
+    // Whole batches fill neither the partition limit nor the response limit exactly.
     ensure!((400_000..500_000).contains(&fetch(500_000, 9_000_000, 500_000)?));
     ensure!((400_000..500_000).contains(&fetch(9_000_000, 500_000, 9_000_000)?));
-    // The third batch is in the next segment, which only the next request reads.
+    // The third batch is in the next segment, so only the next request would read it.
     ensure!((800_000..900_000).contains(&fetch(9_000_000, 9_000_000, 9_000_000)?));
     Ok(())
 }
 
-/// KIP-227: a session returns only partitions with news, until the client removes them from it.
+/// KIP-227: an incremental fetch returns only partitions that have changed, and none that the client has removed from
+/// the session.
 #[test]
 fn fetch_sessions_remember_and_forget() -> Result<()> {
     let mut world = World::start()?;
@@ -148,7 +149,7 @@ fn fetch_sessions_remember_and_forget() -> Result<()> {
     ensure!(id != "0" && first["responses"].as_array().map(Vec::len) == Some(2), "{first}");
     let read = format!("{}, {}", one("a", 1), one("b", 1));
     let second = world.ask(&fetch(&id, 1, &read, ""))?;
-    ensure!(second["responses"] == json!([]), "nothing is new: {second}");
+    ensure!(second["responses"] == json!([]), "no partition has changed: {second}");
     for topic in ["a", "b"] {
         world.produce(topic, "batch:")?;
     }
@@ -174,7 +175,7 @@ fn a_fetch_says_where_the_log_starts_and_ends() -> Result<()> {
         let got = world.fetch("t", 3, &format!(r#""isolationLevel": {isolation},"#))?;
         let offsets = json!([got["logStartOffset"], got["highWatermark"], got["lastStableOffset"]]);
         ensure!(offsets == json!([3, 6, 6]), "{offsets}");
-        // The list of aborted transactions is empty for a reader of committed records, and null for others.
+        // The list of aborted transactions is empty with `read_committed`, and null otherwise.
         ensure!(got["abortedTransactions"].as_array().map_or(0, Vec::len) == 0, "{got}");
     }
     let gone = world.fetch("t", 2, "")?;
@@ -182,12 +183,12 @@ fn a_fetch_says_where_the_log_starts_and_ends() -> Result<()> {
     Ok(())
 }
 
-/// A search by time finds the exact record, also within a compressed batch. Without a match the offset is -1, without
-/// an error.
+/// A timestamp lookup finds the exact record, even inside a compressed batch. Without a match, it returns offset -1 and
+/// no error.
 #[test]
 fn offsets_by_time_are_exact() -> Result<()> {
     let mut world = World::start()?;
-    // Without it, retention would delete these old records soon.
+    // Disable retention, which would soon delete these old records.
     world.topic("t", 2, r#"{"name": "retention.ms", "value": "-1"}"#)?;
     world.produce("t", "batch:count=5,time=1000")?;
     world.produce("t", "batch:count=5,time=2000,codec=lz4")?;
@@ -197,7 +198,7 @@ fn offsets_by_time_are_exact() -> Result<()> {
         let other = partitions.iter().find(|p| p["partitionIndex"] == 77).context("77")?;
         ensure!(other["errorCode"] == 3, "{answer}");
         let own = partitions.iter().find(|p| p["partitionIndex"] == json!(partition));
-        let own = own.context("the partition")?;
+        let own = own.context("the partition is missing")?;
         ensure!(own["errorCode"] == 0, "{answer}");
         Ok(json!([own["offset"], own["timestamp"]]))
     };
@@ -213,7 +214,7 @@ fn offsets_by_time_are_exact() -> Result<()> {
     Ok(())
 }
 
-/// Streams deletes the records of its repartition topics every half minute.
+/// Kafka Streams purges its repartition topics every 30 seconds.
 #[test]
 fn records_are_deleted_again_and_again() -> Result<()> {
     let mut world = World::start()?;
@@ -226,11 +227,11 @@ fn records_are_deleted_again_and_again() -> Result<()> {
     for round in 1..=20 {
         world.produce("t", "batch:count=3")?;
         assert_eq!(delete(&mut world, round * 3 - 1)?, json!([round * 3 - 1, 0]));
-        // Deleting the same records again does nothing, and is no error.
+        // Deleting the same records again is a no-op, not an error.
         assert_eq!(delete(&mut world, round * 3 - 1)?, json!([round * 3 - 1, 0]));
     }
-    assert_eq!(delete(&mut world, -1)?, json!([60, 0]), "all there is");
-    assert_eq!(delete(&mut world, 61)?, json!([-1, 1]), "more than there is");
+    assert_eq!(delete(&mut world, -1)?, json!([60, 0]), "deleting up to the high watermark");
+    assert_eq!(delete(&mut world, 61)?, json!([-1, 1]), "deleting beyond the high watermark");
     Ok(())
 }
 
@@ -238,10 +239,16 @@ fn records_are_deleted_again_and_again() -> Result<()> {
 fn a_batch_over_the_topics_limit_is_refused() -> Result<()> {
     let mut world = World::start()?;
     world.topic("t", 1, r#"{"name": "max.message.bytes", "value": "2000"}"#)?;
-    ensure!(world.produce("t", "batch:size=1000")?["errorCode"] == 0, "it fits");
+    ensure!(
+        world.produce("t", "batch:size=1000")?["errorCode"] == 0,
+        "the small batch should be accepted"
+    );
     ensure!(world.produce("t", "batch:size=3000")?["errorCode"] == 10, "MESSAGE_TOO_LARGE");
     // The same records fit when they are compressed.
-    ensure!(world.produce("t", "batch:size=3000,codec=gzip")?["errorCode"] == 0, "it fits");
+    ensure!(
+        world.produce("t", "batch:size=3000,codec=gzip")?["errorCode"] == 0,
+        "the compressed batch should be accepted"
+    );
     Ok(())
 }
 
@@ -249,7 +256,10 @@ fn a_batch_over_the_topics_limit_is_refused() -> Result<()> {
 fn a_compacted_topic_refuses_records_without_keys() -> Result<()> {
     let mut world = World::start()?;
     world.topic("t", 1, r#"{"name": "cleanup.policy", "value": "compact"}"#)?;
-    ensure!(world.produce("t", "batch:key=k")?["errorCode"] == 0, "with a key");
+    ensure!(
+        world.produce("t", "batch:key=k")?["errorCode"] == 0,
+        "a record with a key should be accepted"
+    );
     let refused = world.produce("t", "batch:count=2")?;
     ensure!(refused["errorCode"] == 87, "INVALID_RECORD: {refused}");
     let which: Vec<&Json> = refused["recordErrors"]
@@ -262,8 +272,8 @@ fn a_compacted_topic_refuses_records_without_keys() -> Result<()> {
     Ok(())
 }
 
-/// J04. Java's producers are idempotent by default: InitProducerId works without a transactional id, a repeated batch
-/// gets its first offset, a gap is an error, and a restart of the broker changes none of this.
+/// J04. Java producers are idempotent by default. InitProducerId works without a transactional id, a duplicate batch
+/// gets its original offset, a sequence gap is an error, and all of this holds after a broker restart.
 #[test]
 fn a_repeated_batch_gets_its_first_offset() -> Result<()> {
     let mut world = World::start()?;
@@ -271,7 +281,7 @@ fn a_repeated_batch_gets_its_first_offset() -> Result<()> {
     let got = world.ask("InitProducerId 4 {\"transactionalId\": null, \"transactionTimeoutMs\": 60000}\n  until errorCode = 0")?;
     ensure!(got["producerEpoch"] == 0, "{got}");
     let id = got["producerId"].to_string();
-    // The broker forgets a producer whose last record is older than a day.
+    // The broker expires a producer whose last record is more than a day old.
     let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
     let send = |world: &mut World, sequence: u32| -> Result<Json> {
         let answer =
@@ -284,20 +294,21 @@ fn a_repeated_batch_gets_its_first_offset() -> Result<()> {
     world.node.kill9()?;
     world.node.restart()?;
     world.side = Side::connect(&world.node)?;
-    // Ottla remembers a producer's last five batches, also after a restart; Kafka has only the last one then.
+    // Ottla restores a producer's last five batches after a restart; Kafka restores only the last one.
     let remembered: &[u32] = if Kind::target() == Kind::Ottla { &[6, 2, 4, 3, 5] } else { &[6] };
     for number in remembered {
         assert_eq!(send(&mut world, number * 2)?, json!([0, number * 2]), "again");
     }
     // OUT_OF_ORDER_SEQUENCE_NUMBER, after which a producer retries.
-    assert_eq!(send(&mut world, 0)?[0], 45, "too old to be remembered");
-    assert_eq!(send(&mut world, 40)?[0], 45, "a gap");
-    assert_eq!(send(&mut world, 14)?, json!([0, 14]), "and on it goes");
+    assert_eq!(send(&mut world, 0)?[0], 45, "a duplicate older than the last five batches");
+    assert_eq!(send(&mut world, 40)?[0], 45, "a sequence gap");
+    assert_eq!(send(&mut world, 14)?, json!([0, 14]), "the next sequence number");
     ensure!(world.fetch("t", 0, "")?["highWatermark"] == 16);
     Ok(())
 }
 
-/// A fetch returns each batch as the producer sent it: unknown attributes, nulls, empty values, headers, times.
+/// A fetch returns each batch exactly as the producer sent it: unknown attributes, nulls, empty values, headers and
+/// timestamps.
 #[test]
 fn batches_come_back_byte_for_byte() -> Result<()> {
     let mut world = World::start()?;
@@ -331,11 +342,11 @@ fn batches_come_back_byte_for_byte() -> Result<()> {
         ensure!(got == sent, "codec {number}");
         got = rest;
     }
-    ensure!(got.is_empty(), "{} bytes more", got.len());
+    ensure!(got.is_empty(), "{} trailing bytes", got.len());
     Ok(())
 }
 
-/// Snappy in the framing of xerial (Java, kafkajs) and without any (librdkafka); LZ4 in independent blocks.
+/// Snappy with xerial framing (Java, kafkajs) and without framing (librdkafka), and LZ4 with independent blocks.
 #[test]
 fn foreign_framings_of_snappy_and_lz4_are_accepted() -> Result<()> {
     let mut plain = BatchBuilder::new(Compression::None);
@@ -343,7 +354,7 @@ fn foreign_framings_of_snappy_and_lz4_are_accepted() -> Result<()> {
     let plain = plain.build()?.to_vec();
     let (header, records) = plain.split_at(HEADER_BYTES);
     let length = u8::try_from(records.len())?;
-    ensure!(length < 60, "one literal of snappy");
+    ensure!(length < 60, "the records must fit in one Snappy literal");
     let snappy = [&[length, (length - 1) << 2], records].concat();
     let xerial = [
         &b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"[..],
@@ -354,7 +365,7 @@ fn foreign_framings_of_snappy_and_lz4_are_accepted() -> Result<()> {
     let lz4 = [&b"\x04\x22\x4d\x18\x60\x40\x82"[..], &[length, 0, 0, 0x80], records, &[0; 4]];
     for (checks, recompress) in [("records", "producer"), ("records", "gzip"), ("", "lz4")] {
         let options = ottla_testkit::NodeOptions::default();
-        // Ottla has a config for the validation of records; Kafka always validates them.
+        // Record validation is configurable in Ottla; Kafka always validates.
         let options = if checks.is_empty() {
             options
         } else {
@@ -369,12 +380,12 @@ fn foreign_framings_of_snappy_and_lz4_are_accepted() -> Result<()> {
             ensure!(answer["errorCode"] == 0, "codec {codec}, {recompress}: {answer}");
         }
         let got = bytes(&world.fetch("t", 0, "")?["records"]);
-        ensure!(!got.is_empty(), "nothing came back");
+        ensure!(!got.is_empty(), "the fetch returned no records");
     }
     Ok(())
 }
 
-/// A single broker has committed a record when it acknowledges it, even with `acks=1`.
+/// On a single broker, a record is committed by the time it is acknowledged, even with `acks=1`.
 #[test]
 fn requests_that_read_the_high_watermark_see_what_was_acknowledged() -> Result<()> {
     let mut world = World::start()?;
@@ -407,12 +418,12 @@ fn requests_that_read_the_high_watermark_see_what_was_acknowledged() -> Result<(
                 deleted["topics"][0]["partitions"][0]["lowWatermark"].clone()
             }
         };
-        ensure!(seen == end, "{seen} after the record before {end}");
+        ensure!(seen == end, "the high watermark is {seen}, expected {end}");
     }
     Ok(())
 }
 
-/// Offset -1 means the high watermark when the request arrives, however long the fsync takes.
+/// Offset -1 means the high watermark at the time the request arrives, however long the fsync takes.
 #[test]
 fn delete_records_keeps_what_is_pipelined_after_it() -> Result<()> {
     let mut world = World::start()?;
@@ -443,7 +454,7 @@ fn delete_records_keeps_what_is_pipelined_after_it() -> Result<()> {
             stream.read_exact(&mut vec![0; usize::try_from(i32::from_be_bytes(length))?])?;
         }
         let fetched = world.fetch("t", last, "")?;
-        ensure!(fetched["logStartOffset"] == last, "the last record is {last}: {fetched}");
+        ensure!(fetched["logStartOffset"] == last, "expected log start offset {last}: {fetched}");
     }
     Ok(())
 }

@@ -1,10 +1,10 @@
-//! Checks that every test that docs/compatibility.md and docs/guarantees.md name exists.
+//! Checks that every test named in docs/compatibility.md and docs/guarantees.md exists.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// Pages with the headings of their tables, and the least number of rows.
+/// Each table's page, header row and minimum number of rows.
 const TABLES: [(&str, &str, usize); 3] = [
     (include_str!("../../../../../docs/compatibility.md"), "| behaviour | test |", 32),
     (include_str!("../../../../../docs/guarantees.md"), "| producer | waits for |", 6),
@@ -27,21 +27,24 @@ fn every_test_in_the_tables_is_there() -> Result<()> {
             for name in names {
                 let (file, test) = name.rsplit_once("::").with_context(|| row.to_string())?;
                 let source = source(file).with_context(|| row.to_string())?;
-                ensure!(source.contains(&format!("fn {test}()")), "{file} has no {test}: {row}");
+                ensure!(
+                    source.contains(&format!("fn {test}()")),
+                    "{file} has no test {test}: {row}"
+                );
             }
         }
     }
     Ok(())
 }
 
-/// Returns the source of a test file: `groups` is a file of this crate's tests, `habits::records` one in a folder;
-/// those of the server are in the server's crate.
+/// Returns the source of a test module. `groups` is a file in this crate's tests and `habits::records` a file in a
+/// subdirectory; server tests are looked up in the server crate.
 fn source(file: &str) -> Result<String> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = file.replace("::", "/");
     let places = ["tests/it", "../server/tests"].map(|tests| here.join(tests).join(&path));
     let files = places.iter().flat_map(|path| [path.with_extension("rs"), path.join("main.rs")]);
     let found = files.clone().find(|path| path.exists());
-    let found = found.with_context(|| format!("none of {:?}", files.collect::<Vec<_>>()))?;
+    let found = found.with_context(|| format!("none of {:?} exists", files.collect::<Vec<_>>()))?;
     std::fs::read_to_string(&found).with_context(|| found.display().to_string())
 }

@@ -1,4 +1,4 @@
-//! Some clients set the largest timestamp in a batch's header to 0 or -1. The broker computes it from the records.
+//! Some clients set the max timestamp in the batch header to 0 or -1. The broker recomputes it from the records.
 
 use std::time::SystemTime;
 
@@ -8,13 +8,13 @@ use serde_json::Value as Json;
 
 use super::{SETTLE, World, bytes};
 
-/// Position of the largest timestamp in a batch.
+/// The position of the max timestamp in a batch.
 const NEWEST_AT: usize = 35;
 const INVALID_TIMESTAMP: i64 = 32;
 const HOUR: i64 = 3_600_000;
 
-/// Returns timestamp and offset of the first record at or after a time; negative times have the meaning that
-/// ListOffsets gives them.
+/// Returns the timestamp and offset of the first record at or after `time`. Negative values have their ListOffsets
+/// meaning.
 fn offset(world: &mut World, topic: &str, time: i64) -> Result<(i64, i64)> {
     let answer = world.ask(&format!(
         r#"ListOffsets 7 {{"replicaId": -1, "topics": [{{"name": "{topic}", "partitions": [{{"partitionIndex": 0, "timestamp": {time}}}]}}]}}"#
@@ -54,7 +54,7 @@ fn the_largest_timestamp_is_that_of_the_records() -> Result<()> {
             let answer = produce(&mut world, "t", time, newest, codec)?;
             ensure!(answer["errorCode"] == 0, "{what}: {answer}");
             let batch = bytes(&world.fetch("t", next, "")?["records"]);
-            let told = batch.get(NEWEST_AT..NEWEST_AT + 8).context("a batch")?;
+            let told = batch.get(NEWEST_AT..NEWEST_AT + 8).context("the batch is too short")?;
             ensure!(told == (time + 1).to_be_bytes(), "{what}: {told:?}");
             let found = [offset(&mut world, "t", -3)?, offset(&mut world, "t", time)?];
             ensure!(found == [(time + 1, next + 1), (time, next)], "{what}: {found:?}");
@@ -65,15 +65,18 @@ fn the_largest_timestamp_is_that_of_the_records() -> Result<()> {
             ensure!(refused["errorCode"] == INVALID_TIMESTAMP, "{newest}{codec}: {refused}");
         }
     }
-    // When old records have been deleted twice, retention has checked every log.
+    // Once old records have been deleted twice, retention has checked every log.
     for gone in [2, 4] {
         produce(&mut world, "old", now - HOUR, now - HOUR + 1, "")?;
         let start = || offset(&mut world, "old", -2).ok().filter(|(_, start)| *start == gone);
-        wait_for("what is old to go", SETTLE, start)?;
+        wait_for("old records to be deleted", SETTLE, start)?;
     }
-    ensure!(offset(&mut world, "t", -2)?.1 == 0, "fresh records have gone");
+    ensure!(offset(&mut world, "t", -2)?.1 == 0, "retention deleted recent records");
     let again = produce(&mut world, "t", now, -1, ",producer=7:0:0")?;
-    ensure!(again["errorCode"] == 0 && again["baseOffset"] == 0, "it was forgotten: {again}");
-    ensure!(offset(&mut world, "t", -1)?.1 == next, "a repeated batch is there twice");
+    ensure!(
+        again["errorCode"] == 0 && again["baseOffset"] == 0,
+        "the producer state has expired: {again}"
+    );
+    ensure!(offset(&mut world, "t", -1)?.1 == next, "the duplicate batch was appended");
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! Files as people write and save them, and those of the OpenMessaging Benchmark.
+//! Plan files with typical mistakes and encodings, and OpenMessaging Benchmark files.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{Load, node};
 
-/// No broker is asked in a dry run.
+/// A dry run does not contact any broker.
 const NOWHERE: &str = "127.0.0.1:1";
 
 #[test]

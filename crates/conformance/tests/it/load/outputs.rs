@@ -1,4 +1,4 @@
-//! Outputs: lines for each sample, the report, and time series, which a real Prometheus reads.
+//! Load test outputs: per-sample lines, the HTML report, and time series that a real Prometheus ingests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -60,13 +60,13 @@ fn lines_have_the_format_of_k6_and_add_up_to_the_summary() -> Result<()> {
     ] {
         let ours = ours["metrics"][metric][stat].as_f64().context(metric)?;
         let is_near = (ours - of_lines).abs() < of_lines / 500.0 + 0.001;
-        ensure!(is_near, "{metric} {stat}: {ours} and {of_lines}");
+        ensure!(is_near, "{metric} {stat}: {ours} in the summary, {of_lines} from the samples");
     }
     Ok(())
 }
 
-/// The values of each metric. Every line must have exactly the fields of k6's format, and a metric's line must come once,
-/// before its points.
+/// Returns the values of each metric. Every line must have exactly the fields of k6's format, and each metric must be
+/// declared once, before its points.
 fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
     let keys = |of: &Value| {
         let all = of.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
@@ -92,18 +92,18 @@ fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
         ensure!(line["type"] == "Point" && keys(data) == "tags time value", "{text}");
         ensure!(data["tags"]["my tag"] == "a\"b", "{text}");
         chrono::DateTime::parse_from_rfc3339(data["time"].as_str().context("no time")?)?;
-        let values = points.get_mut(metric).context("a point before its metric")?;
+        let values = points.get_mut(metric).context("a point precedes its metric declaration")?;
         values.push(data["value"].as_f64().context("no value")?);
     }
     Ok(points)
 }
 
-/// Answers one POST, and returns its body.
+/// Accepts one POST request and returns its body.
 fn collect(listener: &TcpListener) -> Result<Vec<u8>> {
     let mut stream = BufReader::new(listener.accept()?.0);
     let head = stream.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
     let length = head.filter_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).last();
-    let mut body = vec![0; length.context("no length")?];
+    let mut body = vec![0; length.context("no content-length header")?];
     stream.read_exact(&mut body)?;
     stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
     Ok(body)
@@ -111,7 +111,7 @@ fn collect(listener: &TcpListener) -> Result<Vec<u8>> {
 
 #[test]
 fn prometheus_and_collectors_get_the_totals() -> Result<()> {
-    let Some(program) = crate::dashboards::program("the totals of a load", "prometheus") else {
+    let Some(program) = crate::dashboards::program("load test totals", "prometheus") else {
         return Ok(());
     };
     let (node, address, port) = (node()?, format!("127.0.0.1:{}", free_port()?), free_port()?);

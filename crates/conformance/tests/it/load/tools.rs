@@ -1,11 +1,12 @@
-//! Kafka's three tools that measure, beside ours: the same flags give the same lines, but for the figures.
+//! Compares Kafka's three performance tools with ours: the same flags must print the same lines, apart from the
+//! numbers.
 
 use anyhow::{Result, ensure};
 use ottla_conformance::{Tools, ensure_java};
 
 use super::{Load, node};
 
-/// Each number as `N`, with a `d` for each decimal. Lines of a time that has passed are left out.
+/// Replaces each number with `N` and each decimal place with `d`. Omits periodic progress lines.
 fn shape(text: &str) -> String {
     let lines = text.lines().filter(|line| {
         !line.ends_with("max latency.") && !line.contains('\t') && !line.starts_with("In steady")

@@ -1,4 +1,4 @@
-//! The capabilities that each client is tested for; the expected result is the same for all.
+//! The capabilities that each client is tested for. The expected result is the same for all clients.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::{Duration, SystemTime};
@@ -17,11 +17,11 @@ pub(crate) struct Row<'a> {
     pub(crate) driver: &'a mut Driver,
 }
 
-/// The result of one capability.
+/// The result of testing one capability.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cell {
     Works,
-    /// The library itself lacks it; with the reason.
+    /// The library itself lacks the capability, for the given reason.
     Lacks(String),
 }
 
@@ -54,16 +54,16 @@ fn admin(row: &mut Row<'_>) -> Result<Cell> {
     let create = json!({"do": "create", "topic": "made", "partitions": 3, "configs": configs});
     row.driver.call(&create)?;
     ensure!(row.driver.attempt(&create)?.is_err(), "a topic was created twice");
-    // The next request may go to a broker that does not know the topic yet.
+    // The next request may reach a broker that does not have the topic's metadata yet.
     let describe = json!({"do": "describe", "topic": "made"});
     wait_until("three partitions", SETTLE, || {
         row.driver.call(&describe).is_ok_and(|partitions| partitions == json!(3))
     })?;
     let configs = row.driver.call(&json!({"do": "configs", "topic": "made"}))?;
     ensure!(configs["retention.ms"] == json!("7200000"), "{configs}");
-    ensure!(row.has_topic("made")?, "a topic that was created is not listed");
+    ensure!(row.has_topic("made")?, "the created topic is not listed");
     row.driver.call(&json!({"do": "delete", "topic": "made"}))?;
-    wait_until("the topic is gone", SETTLE, || matches!(row.has_topic("made"), Ok(false)))?;
+    wait_until("the topic to be deleted", SETTLE, || matches!(row.has_topic("made"), Ok(false)))?;
     Ok(Cell::Works)
 }
 
@@ -95,21 +95,21 @@ fn records(row: &mut Row<'_>) -> Result<Cell> {
     }
     let consume = json!({"do": "consume", "topic": "records", "partitions": [0], "count": 8});
     let seen = row.driver.call(&consume)?;
-    for (at, record) in seen.as_array().context("a list")?.iter().enumerate() {
+    for (at, record) in seen.as_array().context("the result is not an array")?.iter().enumerate() {
         let expected = &sent[at % 4];
         ensure!(record["offset"] == json!(at), "{record}");
         for field in ["key", "value"] {
-            ensure!(record[field] == expected[field], "{record} came for {expected}");
+            ensure!(record[field] == expected[field], "got {record}, expected {expected}");
         }
         if expected["headers"].is_array() {
             let same = ["headers", "timestamp"].iter().all(|f| record[*f] == expected[*f]);
-            ensure!(same, "{record} came for {expected}");
+            ensure!(same, "got {record}, expected {expected}");
         }
     }
     Ok(cell)
 }
 
-/// Replaces empty strings by null, for a library that cannot tell them apart.
+/// Replaces empty strings with null, for a library that cannot distinguish them.
 fn null_for_empty(value: &mut Value) {
     match value {
         Value::String(text) if text.is_empty() => *value = Value::Null,
@@ -119,7 +119,7 @@ fn null_for_empty(value: &mut Value) {
     }
 }
 
-/// The client compresses records, the broker stores them as they are, and the client reads them back.
+/// The client compresses records, the broker stores them unchanged, and the client reads them back.
 fn codecs(row: &mut Row<'_>) -> Result<Cell> {
     let (mut plain, mut lacking) = (0, Vec::new());
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
@@ -142,7 +142,7 @@ fn codecs(row: &mut Row<'_>) -> Result<Cell> {
         if codec == "none" {
             plain = size;
         } else {
-            ensure!(size * 2 < plain, "{codec} took {size} bytes, none {plain}");
+            ensure!(size * 2 < plain, "{codec} takes {size} bytes, uncompressed {plain}");
         }
     }
     Ok(match lacking.is_empty() {
@@ -157,15 +157,18 @@ fn large(row: &mut Row<'_>) -> Result<Cell> {
         json!({"do": "generate", "topic": "large", "count": 5, "size": 900_000, "codec": "none"});
     ensure!(row.driver.call(&generate)? == json!(5), "not every record was acknowledged");
     row.count("large", 5, 900_000)?;
-    // The client sends the large record, the broker refuses it and accepts the next one.
+    // The client sends the oversized record. The broker rejects it and accepts the next one.
     let create = json!({
         "do": "create", "topic": "small", "partitions": 1, "configs": {"max.message.bytes": "2000"},
     });
     row.driver.call(&create)?;
-    wait_until("the topic is listed", SETTLE, || row.has_topic("small").unwrap_or(false))?;
+    wait_until("the topic to be listed", SETTLE, || row.has_topic("small").unwrap_or(false))?;
     let mut generate = json!({"do": "generate", "topic": "small", "count": 1, "codec": "none"});
     generate["size"] = json!(3000);
-    ensure!(row.driver.attempt(&generate)?.is_err(), "a record above the topic's limit was taken");
+    ensure!(
+        row.driver.attempt(&generate)?.is_err(),
+        "a record above the topic's limit was accepted"
+    );
     generate["size"] = json!(1000);
     row.driver.call(&generate)?;
     row.count("small", 1, 1000)?;
@@ -184,7 +187,7 @@ fn by_time(row: &mut Row<'_>) -> Result<Cell> {
     {
         let since = json!({"do": "since", "topic": "time", "timestamp": start + timestamp});
         let offset = row.driver.call(&since)?;
-        ensure!(offset == expected, "{timestamp} ms after the first: {offset}");
+        ensure!(offset == expected, "{timestamp} ms after the first record: offset {offset}");
     }
     Ok(Cell::Works)
 }
@@ -220,7 +223,8 @@ fn group(row: &mut Row<'_>, protocol: &str) -> Result<Cell> {
     row.finish(&name, &["b", "c"])
 }
 
-/// Readers get committed records and no aborted ones; offsets of a group are committed or aborted with them.
+/// Consumers see committed records but no aborted ones. A group's offsets are committed or aborted together with the
+/// records.
 fn transactions(row: &mut Row<'_>) -> Result<Cell> {
     row.topic("exactly", 1)?;
     let all = json!([["commit", "a", "b"], ["abort", "c"], ["commit", "d"], ["abort", "e", "f"]]);
@@ -236,7 +240,8 @@ fn transactions(row: &mut Row<'_>) -> Result<Cell> {
     };
     // The commit may be acknowledged before all its markers are written.
     let all = || committed().is_ok_and(|seen| seen == "a\nb\nd\n");
-    wait_until("what is committed", SETTLE, all).with_context(|| format!("{:?}", committed()))?;
+    wait_until("the committed records", SETTLE, all)
+        .with_context(|| format!("{:?}", committed()))?;
     if offsets == json!(true) {
         let stored = || {
             let describe = ["group", "describe", "exactly", "--output", "json"];
@@ -258,7 +263,7 @@ fn kills(row: &mut Row<'_>) -> Result<Cell> {
     row.driver.call(&json!({"do": "load.start", "load": "kills", "topic": "kills"}))?;
     for _ in 0..2 {
         let before = row.seen("kills")?;
-        wait_until("records flow", SETTLE, || {
+        wait_until("more records to be consumed", SETTLE, || {
             row.seen("kills").is_ok_and(|now| now >= before + 50)
         })?;
         row.node.kill9()?;
@@ -268,7 +273,7 @@ fn kills(row: &mut Row<'_>) -> Result<Cell> {
     row.finish("kills", &["k"])
 }
 
-/// Milliseconds since 1970. Retention would delete records with a much older timestamp.
+/// Returns a timestamp in epoch milliseconds. Retention would delete much older records.
 fn an_hour_ago() -> Result<u128> {
     Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() - 3_600_000)
 }
@@ -278,15 +283,15 @@ impl Row<'_> {
         let create =
             json!({"do": "create", "topic": name, "partitions": partitions, "configs": {}});
         self.driver.call(&create)?;
-        wait_until("the topic is listed", SETTLE, || self.has_topic(name).unwrap_or(false))
+        wait_until("the topic to be listed", SETTLE, || self.has_topic(name).unwrap_or(false))
     }
 
     fn has_topic(&mut self, name: &str) -> Result<bool> {
         let names = self.driver.call(&json!({"do": "topics"}))?;
-        Ok(names.as_array().context("a list")?.contains(&json!(name)))
+        Ok(names.as_array().context("the result is not an array")?.contains(&json!(name)))
     }
 
-    /// Returns the answer, or the cell for a library that lacks the feature.
+    /// Returns the response, or the cell for a library that lacks the feature.
     fn supported(&mut self, command: &Value) -> Result<std::result::Result<Value, Cell>> {
         match self.driver.attempt(command)? {
             Ok(answer) => Ok(Ok(answer)),
@@ -315,7 +320,7 @@ impl Row<'_> {
         }))
     }
 
-    /// Waits until these members share all partitions, each with at least one.
+    /// Waits until all partitions are distributed across these members and each member has at least one.
     fn wait_for_balance(&mut self, members: &[&str]) -> Result<()> {
         let mut last = Vec::new();
         let waited = wait_until("a balanced group", SETTLE, || {
@@ -345,7 +350,7 @@ impl Row<'_> {
         let acknowledged = load["acknowledged"].as_u64().unwrap_or_default();
         ensure!(acknowledged >= 100, "{load}");
         let all = || self.seen(name).is_ok_and(|seen| seen == acknowledged);
-        wait_until("every record is delivered", SETTLE, all)
+        wait_until("every record to be delivered", SETTLE, all)
             .with_context(|| format!("{:?} of {acknowledged}", self.seen(name)))?;
         for member in members {
             let state = self.driver.call(&json!({"do": "member.state", "member": member}))?;

@@ -1,19 +1,19 @@
-//! Tables of docs/compatibility.md that tests write: a row for each library.
+//! Tables in docs/compatibility.md that tests generate, with one row per library.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 
-// The tests of one process change the same file.
+// Serializes the tests of one process, which all modify the same file.
 static FILE: Mutex<()> = Mutex::new(());
 
-/// One table of the page.
+/// One table on the page.
 #[derive(Debug)]
 pub(crate) struct Table<'a> {
-    /// Head of its first column, which no other table of the page has.
+    /// The header of the first column, which is unique among the page's tables.
     pub(crate) first: &'a str,
-    /// Heads of the others.
+    /// The headers of the other columns.
     pub(crate) columns: &'a [&'a str],
 }
 
@@ -30,12 +30,12 @@ impl Table<'_> {
         }
         ensure!(
             page == next,
-            "docs/compatibility.md is stale (UPDATE_EXPECT=1 writes it)\nseen was {row}"
+            "docs/compatibility.md is out of date (run with UPDATE_EXPECT=1 to rewrite it)\nactual row: {row}"
         );
         Ok(())
     }
 
-    /// Returns the page with this row in place of the library's old one, or at its alphabetical position.
+    /// Returns the page with the library's row replaced, or inserted in alphabetical order.
     fn with_row(&self, page: &str, library: &str, row: &str) -> Result<String> {
         let begin = |name: &str| format!("| {name} |");
         let mut lines: Vec<&str> = page.lines().collect();

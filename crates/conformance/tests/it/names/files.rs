@@ -1,12 +1,12 @@
-//! Files that the command lines name: client settings, node configurations, directories.
+//! Files that the command lines refer to: client configs, node configs and directories.
 //!
-//! Each side has its own `{dir}/{x}/name.properties`, since formatting changes directories.
+//! Each side has its own `{dir}/{x}/name.properties`, because formatting modifies the directories.
 
 use std::path::Path;
 
 use anyhow::Result;
 
-/// A configuration's name, its lines in addition to [`BASE`] (a line that begins with `-` removes that key), and its
+/// Each node config's name, its lines on top of [`BASE`] (a line that starts with `-` removes that key), and its
 /// directories.
 const NODES: &[(&str, &[&str], &[&str])] = &[
     ("static", &[VOTERS], &["a"]),
@@ -40,12 +40,12 @@ const BASE: &[&str] = &[
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
 ];
 
-/// A batch of one record, "one", at offset 1; its largest timestamp is at byte 35.
+/// A batch with the single record "one" at offset 1. Its max timestamp is at byte 35.
 const BATCH: &str = "\
     00000000000000010000003b0000000002754e1245000000000000000001a2091ecdad000001a2091ecdad00000000000000\
     01000000000000000000011200000001066f6e6500";
 
-/// Files of offsets for `kafka-consumer-groups`; `{x}` is the side's word.
+/// Offset files for `kafka-consumer-groups`. `{x}` is replaced with the side's token.
 const OFFSETS: &[(&str, &str)] = &[
     ("saved", "r-{x},0,1\n\n"),
     ("commas", "\"r-{x}\",0,2,\nr-{x},0,1,\n"),
@@ -55,7 +55,7 @@ const OFFSETS: &[(&str, &str)] = &[
     ("broken", "r-{x},0,1\nr-{x},0\n"),
 ];
 
-/// Writes the files of [`OFFSETS`].
+/// Writes the files in [`OFFSETS`].
 pub(crate) fn offsets(folder: &Path, sides: &[&str]) -> Result<()> {
     for side in sides {
         for (name, text) in OFFSETS {
@@ -65,9 +65,9 @@ pub(crate) fn offsets(folder: &Path, sides: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Writes all configurations and the files beside them into a folder.
+/// Writes all config files and auxiliary files to a directory.
 pub(crate) fn write(folder: &Path, sides: &[&str]) -> Result<()> {
-    // Without short timeouts, an address that does not answer takes a minute.
+    // Without short timeouts, an unreachable address takes a minute to fail.
     let impatient = "request.timeout.ms=500\ndefault.api.timeout.ms=1000\n";
     std::fs::write(folder.join("impatient.properties"), impatient)?;
     std::fs::write(folder.join("topic.properties"), "retention.ms=2000\nsegment.ms = 5000\n")?;
@@ -79,7 +79,7 @@ pub(crate) fn write(folder: &Path, sides: &[&str]) -> Result<()> {
     logs(&folder.join("logs"))
 }
 
-/// Writes segments and indexes that are damaged or do not match.
+/// Writes segments and indexes that are corrupt or inconsistent.
 fn logs(folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let digits = BATCH.as_bytes().chunks(2);
@@ -95,7 +95,7 @@ fn logs(folder: &Path) -> Result<()> {
     // Entries for offset 9 at position 0, and offset 1 at position 0.
     write(1, "index", &[&[0, 0, 0, 8, 0, 0, 0, 0], &[0; 8]])?;
     let time = &batch[35..43];
-    // A timestamp that the batch does not have, an offset that does not exist, and unused space.
+    // A timestamp that is not in the batch, an offset that does not exist, and unused space.
     let entries: [&[u8]; 6] =
         [&[0, 0, 0, 0, 0, 0, 0, 5], &[0; 4], time, &[0, 0, 0, 3], time, &[0; 4]];
     write(1, "timeindex", &entries)?;

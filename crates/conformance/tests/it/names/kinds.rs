@@ -1,4 +1,4 @@
-//! The tools of share groups and of streams groups, beside Kafka's own.
+//! Compares our share group and streams group tools with Kafka's.
 
 use std::process::Command;
 
@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::{LIMIT, SIDES, compare, links};
 
-/// The streams groups `app-SIDE` with offsets and internal topics, and `live` with a member that is silent for long.
+/// Creates the streams groups `app-SIDE`, with offsets and internal topics, and `live`, with an idle member that has a
+/// long session timeout.
 fn applications(node: &Node) -> Result<()> {
     let mut lines = String::new();
     for group in ["live", "app-sidej", "app-sideo"] {
@@ -59,7 +60,9 @@ fn as_kafkas_own() -> Result<()> {
     let _member = Process::start(&mut member, &links.path().join("busy.log"))?;
     let described =
         || ottla_at(node.bootstrap(), &["group", "describe", "busy"], "").unwrap_or_default();
-    wait_until("a member that reads", LIMIT, || described().matches("  0    0    0").count() == 2)?;
+    wait_until("the share consumer to be assigned", LIMIT, || {
+        described().matches("  0    0    0").count() == 2
+    })?;
     let files = [
         ("share", include_str!("share_groups.txt")),
         ("streams", include_str!("streams_groups.txt")),
@@ -76,7 +79,7 @@ fn as_kafkas_own() -> Result<()> {
         let event = |line| {
             let mut event: Value = serde_json::from_str(line)?;
             ensure!(event["timestamp"].take().is_u64(), "{line}");
-            // Kafka's set of offsets has no order.
+            // Kafka's set of offsets is unordered.
             Ok(event.to_string().replace("[1,0]", "[0,1]"))
         };
         ran.stdout.lines().map(event).collect::<Result<Vec<_>>>()

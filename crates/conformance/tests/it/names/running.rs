@@ -1,4 +1,4 @@
-//! Tools that need more than a fresh broker: open transactions, files of metadata, replicas, MBeans, a node to start.
+//! Tools that need more than a fresh broker: open transactions, metadata files, replicas, MBeans, or a node to start.
 
 use std::process::Command;
 
@@ -39,7 +39,7 @@ fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
         &mut tools,
         [("quota", quota), ("transactions", include_str!("transactions.txt"))],
     )?;
-    // Kafka's shell refuses the directory of a running node.
+    // Kafka's metadata shell rejects the directory of a running node.
     let copy = links.path().join("copy/of");
     std::fs::create_dir_all(&copy)?;
     std::fs::copy(
@@ -77,7 +77,7 @@ fn replicas_are_verified_to_their_end() -> Result<()> {
 
 #[test]
 fn a_node_is_started_read_and_stopped_by_kafkas_scripts() -> Result<()> {
-    // No other node of this machine has this id, so no other is stopped.
+    // No other node on this machine has this id, so the stop script cannot hit another node.
     let port = free_port()?.to_string();
     let options = NodeOptions::default()
         .with("node.id", &port)
@@ -91,7 +91,7 @@ fn a_node_is_started_read_and_stopped_by_kafkas_scripts() -> Result<()> {
         script("server-start").arg(node.properties_file()),
         &node.folder().join("log"),
     )?;
-    wait_until("the node", LIMIT, || server.output().contains(" ready"))?;
+    wait_until("the node to start", LIMIT, || server.output().contains(" ready"))?;
     ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "3"], "")?;
     let bean = "kafka.server:type=ReplicaManager,name=LeaderCount";
     let jmx = format!(

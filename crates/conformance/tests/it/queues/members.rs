@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::{LIMIT, options};
 use crate::matrix::{self, Language};
 
-/// Makes a topic with these lines, and a group of the same name that begins with the first.
+/// Creates a topic with these lines, and a share group of the same name that starts at the earliest offset.
 pub(super) fn queue(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
     ottla_at(bootstrap, &["topic", "create", name], "")?;
     ottla_at(
@@ -25,7 +25,7 @@ pub(super) fn queue(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
     ottla_at(bootstrap, &["produce", name], lines).map(drop)
 }
 
-/// A member of the group of this topic.
+/// Creates a member of the share group named after this topic.
 pub(super) fn member(bootstrap: &str, topic: &str, records: u32) -> Result<ShareConsumer> {
     let mut options = ShareOptions::default();
     (options.max_records, options.is_record_limit, options.max_wait) =
@@ -34,25 +34,26 @@ pub(super) fn member(bootstrap: &str, topic: &str, records: u32) -> Result<Share
     Ok(ShareConsumer::new(client, topic, vec![topic.to_owned()], options))
 }
 
-/// The next records, which must be these, as offset x deliveries.
+/// Polls and checks the records against `expected`, a list of offset x delivery count.
 pub(super) async fn takes(member: &mut ShareConsumer, expected: &str) -> Result<Vec<SharedRecord>> {
     let records = member.poll(LIMIT).await?;
     let got =
         Vec::from_iter(records.iter().map(|it| format!("{}x{}", it.record.offset, it.deliveries)))
             .join(" ");
-    ensure!(got == expected, "{got:?} instead of {expected:?}");
+    ensure!(got == expected, "got {got:?}, expected {expected:?}");
     Ok(records)
 }
 
 fn is_done(node: &Node, group: &str) -> Result<()> {
     let described =
         || ottla_at(node.bootstrap(), &["group", "describe", group], "").unwrap_or_default();
-    wait_until("no member and no lag", LIMIT, || {
+    wait_until("the group to have no members and no lag", LIMIT, || {
         described().contains("members         0\nlag             0\n")
     })
 }
 
-/// With the topic `isolation` of the Java script, whose transactions leave offsets without records.
+/// Tests Ottla's share consumer. Also uses the Java script's topic `isolation`, whose transactions leave offsets
+/// without records.
 pub(super) fn rusts_member_works(node: &Node) -> Result<()> {
     use Acknowledgement::{Accept, Reject, Release, Renew};
     queue(node.bootstrap(), "rust", "a\nb\nc\nd\ne\n")?;
@@ -78,7 +79,7 @@ pub(super) fn rusts_member_works(node: &Node) -> Result<()> {
         first.close().await?;
         let mut second = member(node.bootstrap(), "rust", 4)?;
         takes(&mut second, "1x3 4x2").await?.iter().for_each(|it| second.acknowledge(it, Accept));
-        // The poll carries the answers.
+        // The poll carries the acknowledgements.
         ensure!(second.poll(Duration::from_millis(200)).await?.is_empty());
         second.close().await?;
         let mut third = member(node.bootstrap(), "isolation", 100)?;
@@ -110,7 +111,7 @@ fn franz_gos_member_works() -> Result<()> {
     works(&matrix::GO, "franz-go")
 }
 
-/// Fifty at a time, each of which takes one record. `OTTLA_MEMBERS=10000` is the long run.
+/// Runs fifty members at a time, each of which processes one record. Set `OTTLA_MEMBERS=10000` for a long run.
 #[test]
 fn members_come_and_go_and_each_record_is_done_once() -> Result<()> {
     let (node, members) =

@@ -1,4 +1,4 @@
-//! Records that no member gets done: dead letters, and what an administrator sees and does.
+//! Records that no member manages to process: dead letters, and how an administrator inspects and resolves them.
 
 use std::process::Command;
 
@@ -15,7 +15,8 @@ struct Queue {
 }
 
 impl Queue {
-    /// The queue `jobs`, whose records have two deliveries; its dead letters are on broker 3 alone.
+    /// Starts a cluster with the share group `jobs` and a delivery limit of two. Its dead-letter topic is only on
+    /// broker 3.
     fn start(lines: &str) -> Result<Self> {
         let mut settings = Vec::from(SETTINGS.map(|(key, value)| format!("{key}={value}")));
         settings.extend(
@@ -62,7 +63,7 @@ fn tool(cluster: &Cluster, name: &str, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// The headers are those that Kafka 4.4.0 writes.
+/// Formats an expected dead letter, with the headers that Kafka 4.4.0 writes.
 fn letter(value: &str, offset: u64, deliveries: u16, cause: &str) -> String {
     let fields = [
         "topic=jobs,",
@@ -92,7 +93,8 @@ fn dead_letters_wait_for_their_topic_and_outlive_the_leader() -> Result<()> {
         anyhow::Ok(one.close().await?)
     })?;
     it.shows("jobs 0 0 4 3")?;
-    // All that knew of the letters is gone; the description has the next leader read the state.
+    // Kill every broker that holds the pending dead letters in memory. Describing the group makes the next leader load
+    // the state.
     for node in [1, 2] {
         it.cluster.kill9(node)?;
     }
@@ -130,13 +132,15 @@ fn an_administrator_sees_frees_and_gives_up_a_record() -> Result<()> {
     it.shows("MEMBER jobs 0 1 2 1 - -")?;
     assert!(it.ottla("consume dlq.jobs --from-beginning --exit-at-end")? == "a");
 
-    // As in Kafka, a topic that takes no letters does not hold up the queue.
+    // As in Kafka, a topic that does not accept dead letters does not block the share-partition.
     it.ottla("config alter topic dlq.jobs --set errors.deadletterqueue.group.enable=false")?;
     let leader = it.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
     let config = || {
         ottla_at(it.cluster.bootstrap_of(leader), &["config", "describe", "topic", "dlq.jobs"], "")
     };
-    wait_until("the leader to know", LIMIT, || config().is_ok_and(|it| it.contains("false")))?;
+    wait_until("the leader to apply the config", LIMIT, || {
+        config().is_ok_and(|it| it.contains("false"))
+    })?;
     it.ottla("group archive jobs jobs 0 2 --yes")?;
     it.shows("jobs 0 3 3 0")?;
     let metrics = it.cluster.get(leader, "/metrics")?;
@@ -157,7 +161,7 @@ fn metrics_show_what_a_silent_member_holds_up() -> Result<()> {
     let leader = it.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
     let line = ["config", "describe", "group", "jobs"];
     let config = || ottla_at(it.cluster.bootstrap_of(leader), &line, "");
-    wait_until("the leader to know", LIMIT, || {
+    wait_until("the leader to apply the config", LIMIT, || {
         config().is_ok_and(|it| it.contains("lock.duration"))
     })?;
     let _inside = it.runtime.enter();

@@ -1,5 +1,5 @@
-//! Users and their rights on disk: Apache Kafka and Ottla take turns on one directory, and each takes over the ACLs, SCRAM users
-//! and delegation tokens that the other has written.
+//! Persistence of users and ACLs: Apache Kafka and Ottla take turns on one directory, and each loads the ACLs, SCRAM
+//! users and delegation tokens that the other wrote.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -18,7 +18,7 @@ use super::{PASSWORD, PLAIN, run};
 const LIMIT: Duration = Duration::from_secs(40);
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
-/// What a node knows of users and their rights.
+/// Requests that describe a node's ACLs, SCRAM users and delegation tokens.
 const ASKED: [&str; 3] = [
     r#"DescribeAcls 3 {"resourceTypeFilter": 1, "patternTypeFilter": 1, "resourceNameFilter": null, "principalFilter": null, "hostFilter": null, "operation": 1, "permissionType": 1}"#,
     r#"DescribeUserScramCredentials 0 {"users": null}"#,
@@ -97,12 +97,12 @@ fn options() -> NodeOptions {
         )
         .with("listener.name.login.scram-sha-512.sasl.jaas.config", &format!("{SCRAM};"))
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        // The node itself has no login here.
+        // The node itself does not authenticate here.
         .with("super.users", "User:root;User:ANONYMOUS")
         .with("delegation.token.secret.key", "secret")
 }
 
-/// Checks what the owners before have left, adds a user, an ACL and a token, and returns what there is then.
+/// Checks the state that earlier brokers left, adds a user, an ACL and a token, and returns the new state.
 fn take_turn(
     node: &Node,
     address: &str,
@@ -119,7 +119,7 @@ fn take_turn(
     let mut known = || ASKED.iter().map(|ask| run(&mut side, ask)).collect::<Result<Vec<_>>>();
     for (before, now) in left.iter().zip(known()?) {
         let mut changed = differences(before, &now);
-        // Where there is no error Kafka says nothing in two ways.
+        // Without an error, Kafka sends either a null or an empty message.
         changed.retain(|(path, ..)| !path.ends_with("rrorMessage"));
         ensure!(changed.is_empty(), "{changed:?}");
     }
@@ -150,7 +150,7 @@ fn take_turn(
     logins.push(format!("username=\"{id}\" password=\"{key}\" tokenauth=\"true\""));
     for (at, login) in logins.iter().enumerate() {
         let login = format!("sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={SCRAM} {login};");
-        // Each user sees the topic of the ACL, and the token's owner all of them.
+        // Each user sees the topic in its ACL, and the token's owner sees all topics.
         let topic = format!("t{}", at / 2);
         let mut last = None;
         let seen = wait_until("a topic that the user may see", LIMIT, || {
@@ -161,7 +161,7 @@ fn take_turn(
     }
     let mut known = || ASKED.iter().map(|ask| run(&mut side, ask)).collect::<Result<Vec<_>>>();
     let mut all = known()?;
-    // Kafka tells of a new token a little later.
+    // Kafka lists a new token only after a short delay.
     wait_until("all tokens", LIMIT, || {
         all = known().unwrap_or_default();
         all.last().is_some_and(|all| all["tokens"].as_array().map(Vec::len) == Some(turn + 1))

@@ -1,9 +1,9 @@
-//! What an answer says of its client's rights, in a few words: error codes, allowed operations, and the names of what
-//! was not filtered away. Nothing else of an answer is compared here; `differential` does that.
+//! Summarizes what a response reveals about the client's permissions: error codes, authorized operations, and the names
+//! of the resources that were not filtered out. Nothing else is compared here; `differential` covers the rest.
 
 use serde_json::{Map, Value as Json};
 
-/// Lists that a client gets as a whole or not at all.
+/// Lists that a client receives either completely or not at all.
 const WHOLE: [&str; 9] = [
     "acls",
     "apiKeys",
@@ -16,7 +16,7 @@ const WHOLE: [&str; 9] = [
     "supportedFeatures",
 ];
 
-/// Fields that name an element of a list.
+/// Fields that identify a list element.
 const NAMES: [&str; 10] = [
     "name",
     "topic",
@@ -30,7 +30,7 @@ const NAMES: [&str; 10] = [
     "principalName",
 ];
 
-/// Shortens an answer.
+/// Summarizes a response.
 pub(crate) fn outcome(answer: &Json) -> String {
     match answer {
         Json::Object(fields) => of_fields(fields),

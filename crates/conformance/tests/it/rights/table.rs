@@ -1,12 +1,12 @@
-//! What is asked of each API, and which rights that takes. An API without a row does not compile.
+//! The requests sent for each API, and the permissions that they need. An API without a row fails to compile.
 //!
-//! A request is a line of a script without the API's name (`ottla_conformance::script`). `{who}` is the client that sends it, so
-//! that what one deletes is still there for the next; `{t}` is the id of topic `t`. The client has the rights in brackets, and
-//! none to the topic `u`, the group `h` and the transactional id `y`.
+//! A request is a script line without the API name (see `ottla_conformance::script`). `{who}` is the sending client, so
+//! that a resource deleted by one client still exists for the next. `{t}` is the id of topic `t`. The client has the
+//! permissions in brackets, and none on topic `u`, group `h` or transactional id `y`.
 
 use ottla_protocol::ApiKey;
 
-/// An operation by its code in ACLs.
+/// An ACL operation with its wire code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
     Read = 3,
@@ -23,7 +23,7 @@ pub(crate) enum Operation {
     DescribeTokens = 14,
 }
 
-/// A type of resource by its code in ACLs.
+/// An ACL resource type with its wire code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Topic = 2,
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     User = 7,
 }
 
-/// One right: what may be done with which resource.
+/// One permission: an operation on a resource.
 pub(crate) type Right = (Operation, Kind, &'static str);
 
 /// A request, and the rights that it needs.
@@ -46,7 +46,7 @@ pub(crate) struct Request {
 
 macro_rules! table {
     ($($api:ident { $([$($operation:ident $kind:ident $name:literal),*] $line:literal)* })*) => {
-        /// The requests of an API.
+        /// Returns the requests for an API.
         pub(crate) const fn requests(api: ApiKey) -> &'static [Request] {
             match api {
                 $(ApiKey::$api => &[$(Request {

@@ -1,4 +1,4 @@
-//! Which certificates and stores a listener accepts. The files are those of the tests of crate `tls`.
+//! Which certificates and key stores a listener accepts. The files are the test fixtures of the `tls` crate.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ pub(super) fn store(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
 }
 
-/// A node whose listener `TLS` demands certificates.
+/// Returns options for a node whose listener `TLS` requires client certificates.
 pub(super) fn demanding(key_store: &Path, trust_store: &Path) -> NodeOptions {
     NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
         .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
@@ -26,7 +26,7 @@ pub(super) fn demanding(key_store: &Path, trust_store: &Path) -> NodeOptions {
         .with("ssl.truststore.location", &trust_store.display().to_string())
 }
 
-/// Whether a client with this key store gets a response over TLS.
+/// Returns whether a client with this key store gets a response over TLS.
 pub(super) fn is_served(
     address: &str,
     key_store: Option<&Path>,
@@ -63,7 +63,10 @@ fn client_certificates_are_accepted_and_rejected_as_by_kafka() -> Result<()> {
             wrong.push(name);
         }
     }
-    ensure!(40 < count && wrong.is_empty(), "of {count}: {wrong:?}");
+    ensure!(
+        40 < count && wrong.is_empty(),
+        "unexpected results among {count} certificates: {wrong:?}"
+    );
     Ok(())
 }
 

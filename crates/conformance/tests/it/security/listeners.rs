@@ -1,4 +1,4 @@
-//! Listeners that are added and removed while a broker runs, and when listeners open.
+//! Adding and removing listeners while a broker runs, and the timing of listener startup.
 
 use std::net::{TcpListener, TcpStream};
 
@@ -29,9 +29,12 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
     for (configs, why) in [
         (
             [("listeners", &*added), (MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")],
-            "no protocol",
+            "no security protocol",
         ),
-        ([("listeners", &fixed), (MAP, "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")], "another protocol"),
+        (
+            [("listeners", &fixed), (MAP, "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")],
+            "changed security protocol",
+        ),
         (
             [
                 ("listeners", &added.replace("PLAINTEXT", "OTHER")),
@@ -74,7 +77,7 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
     Ok(())
 }
 
-/// Kafka confirms the changes that are rejected here, and advertises a listener only after a restart.
+/// Kafka accepts the changes that Ottla rejects here, and advertises a new listener only after a restart.
 #[test]
 fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     let mut node =
@@ -103,7 +106,7 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     wait_until("the listener to close", LIMIT, || TcpStream::connect(&address).is_err())
 }
 
-/// The dynamic key store has another DN than the static one, which the listener has never used.
+/// The dynamic key store has a different DN than the static one, which the listener has never used.
 #[test]
 fn ottla_applies_stored_stores_at_a_start_and_validates_only_changed_listeners() -> Result<()> {
     let folder = Folder::new("stores")?;
@@ -124,10 +127,12 @@ fn ottla_applies_stored_stores_at_a_start_and_validates_only_changed_listeners()
     node.restart()?;
     ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
 
-    // The controller cannot validate this for another node, and a running listener must not take it.
+    // The controller cannot validate this for another node, so the running listener must reject it.
     let expired = (key_store.0, &*store("expired.pem").display().to_string());
     ensure!(alter(&mut client(&first, first.controller(), None)?, 2, &[expired])?.is_none());
-    wait_until("the error", LIMIT, || node.tail().contains("the old certificates stay in use"))?;
+    wait_until("the error to be logged", LIMIT, || {
+        node.tail().contains("the old certificates stay in use")
+    })?;
     ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
     ensure!(alter(&mut admin(&node)?, 2, &[key_store])?.is_none());
 
@@ -154,7 +159,7 @@ fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Resul
     nodes[0].start_as(Kind::target())?;
     let late = nodes[0].listener("LATE")?.replace("localhost", "127.0.0.1");
     let responds = || answers_api_versions(&late, Duration::from_secs(1));
-    ensure!(!responds(), "without a quorum");
+    ensure!(!responds(), "the listener opened without a quorum");
     nodes[1].start_as(Kind::target())?;
     wait_until("the listener to open", LIMIT, responds)
 }

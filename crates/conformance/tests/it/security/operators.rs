@@ -1,4 +1,4 @@
-//! What Ottla's operators see: the audit log, failed authentications, and who can read the metadata.
+//! Security as operators see it in Ottla: the audit log, failed authentications, and metadata file permissions.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -47,7 +47,7 @@ fn a_client_cannot_forge_a_log_line() -> Result<()> {
     create_acls(&mut admin(&node)?, &[acl("ada", ALLOW, READ, (GROUP, forged))])?;
     run(&mut user(&node, "eve")?, &format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})))?;
     ensure!(RawClient::connect(node.listener("USERS")?)?.log_in(forged, "wrong-password").is_err());
-    wait_until("three lines", LIMIT, || {
+    wait_until("three log lines", LIMIT, || {
         count_lines(&mut node, r"x\nFORGED\rFORGED").is_ok_and(|it| it == 3)
     })?;
     let log = node.process()?.output();
@@ -130,7 +130,7 @@ fn other_users_cannot_read_the_metadata() -> Result<()> {
     node.start_as(Kind::Ottla)?;
     node.stop()?;
     ensure!(4 < files()?.len() && readable()?.is_none(), "after a run: {:?}", readable());
-    // As Kafka and release 0.1.1 leave them.
+    // The permissions that Kafka and release 0.1.1 leave behind.
     for file in files()? {
         std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))?;
     }

@@ -65,7 +65,7 @@ impl Ca {
         self.folder.path().join(name)
     }
 
-    /// Java's options that make this the only CA of the default trust store.
+    /// Returns the JVM options that make this the only CA in the default trust store.
     fn java_trust_store(&self) -> Result<Vec<String>> {
         let pem = String::from_utf8(self.certificate.to_pem()?)?;
         let path = self.path("ca.p12");
@@ -76,7 +76,7 @@ impl Ca {
         ])
     }
 
-    /// Writes a key store for localhost that names a distribution point at this CA.
+    /// Writes a key store for localhost whose certificate names a CRL distribution point on this CA.
     fn issue(&self, serial: u32, crl_name: &str) -> Result<PathBuf> {
         let mut name = X509Name::builder()?;
         name.append_entry_by_text("CN", "localhost")?;
@@ -125,7 +125,7 @@ impl Ca {
         builder.sign(&self.key, MessageDigest::sha256())?;
         let der = builder.build()?.to_der()?;
         std::fs::write(self.path("ca.crl"), &der)?;
-        *self.published.lock().ok().context("a panic")? = der;
+        *self.published.lock().ok().context("the CRL mutex is poisoned")? = der;
         Ok(())
     }
 }
@@ -200,7 +200,7 @@ fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Resul
     ensure!(alter(&mut admin, 1, &[(key, &crls)])?.is_none());
     ensure!(!is_served(address, Some(&own), &trust)?);
     let reason = "it is revoked (serial number 02)";
-    wait_until("the reason", LIMIT, || node.tail().contains(reason))?;
+    wait_until("the revocation to be logged", LIMIT, || node.tail().contains(reason))?;
 
     let settings = format!(
         "security.protocol=SSL\nssl.keystore.type=PEM\nssl.truststore.type=PEM\nssl.keystore.location={}\n\
@@ -223,7 +223,7 @@ fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Resul
     Ok(())
 }
 
-/// The node's HTTPS listener stands for every server: the handshake fails before the path matters.
+/// The node's HTTPS listener stands in for every server, because the handshake fails before the path matters.
 #[test]
 fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
     let ca = Ca::start()?;
@@ -270,7 +270,10 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
     let run = |arguments: &str, java_option| {
         let mut command = Command::new(ottla_binary()?);
         let mut words = arguments.split(' ');
-        command.arg0(words.next().context("a program")?).args(words).current_dir(ca.folder.path());
+        command
+            .arg0(words.next().context("no program name")?)
+            .args(words)
+            .current_dir(ca.folder.path());
         command.env("KAFKA_OPTS", format!("{trust} {java_option}"));
         run_bounded(&mut command, "", LIMIT).map(|ran| ran.stdout + &ran.stderr)
     };

@@ -1,4 +1,4 @@
-//! Certificates and certificate authorities change while a cluster runs.
+//! Rotation of certificates and certificate authorities while a cluster runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ pub(super) fn validity() -> Result<Validity> {
     Ok(Validity { begins: now.minus(day), expires: now.plus(day * 90) })
 }
 
-/// Writes a key store in PEM.
+/// Issues a certificate for `host` and writes it as a PEM key store.
 fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
     let own = authority.issue("node", &[host.to_owned()], validity()?)?;
     std::fs::write(path, format!("{}{}", own.key.expose(), own.certificate))?;
@@ -37,7 +37,7 @@ fn trust(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// Brokers that replicate over TLS, and show each other certificates.
+/// Returns options for brokers that replicate over mutual TLS.
 fn replicating(key_store: &str, trust_store: &str) -> NodeOptions {
     NodeOptions { listeners: vec!["INNER"], ..NodeOptions::default() }
         .with(
@@ -95,7 +95,7 @@ fn ottla_validates_the_certificate_that_a_broker_shows_to_controllers() -> Resul
     Ok(())
 }
 
-/// The static key store is for another host than the stored one, and the stored one is missing at startup.
+/// The static key store is for a different host than the dynamic one, and the dynamic one is missing at startup.
 #[test]
 fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Result<()> {
     let folder = Folder::new("stores")?;
@@ -115,14 +115,14 @@ fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Resu
     let is_logged = |text| std::fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
     std::thread::scope(|scope| {
         let started = scope.spawn(|| node.restart());
-        wait_until("the error", LIMIT, || is_logged("the listener stays closed"))?;
+        wait_until("the error to be logged", LIMIT, || is_logged("the listener stays closed"))?;
         issue(&path("stored"), &own, "localhost")?;
-        started.join().ok().context("a panic")?
+        started.join().ok().context("the restart thread panicked")?
     })?;
     let error = alter(&mut admin(&node)?, 2, &[(key, &stored)])?;
     ensure!(error.is_none(), "{error:?}");
 
-    // A controller does not validate this.
+    // The controller does not validate this key store.
     std::fs::write(&log, "")?;
     let untrusted = issue(&path("untrusted"), &Authority::new("other", validity()?)?, "localhost")?;
     ensure!(
@@ -138,7 +138,7 @@ fn are_all_in_sync(node: &Node) -> Result<bool> {
     Ok(partitions.len() == 3 && partitions.iter().all(is_in_sync))
 }
 
-/// Sends a record to each partition; returns how many this broker has acknowledged for all in-sync replicas.
+/// Produces one record to each partition with `acks=all`, and returns how many this broker acknowledged.
 fn produce(admin: &mut Side) -> Result<usize> {
     let partitions = [0, 1, 2].map(|index| json!({"index": index, "records": "batch:count=1"}));
     let request = json!({"acks": -1, "timeoutMs": 5_000, "topicData": [{"name": "t", "partitionData": partitions}]});
@@ -147,9 +147,9 @@ fn produce(admin: &mut Side) -> Result<usize> {
     Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
 }
 
-/// Each step overwrites the key store and sets its path again, and sets another trust store than the static one. Then one
-/// node restarts, so that the others must connect with what they have loaded. The trust stores have 250 further authorities,
-/// which a server names in its handshake.
+/// Each step overwrites the key store, sets its path again, and sets a trust store other than the static one. Then one
+/// node restarts, so that the others must connect with the stores they have loaded. The trust stores contain 250
+/// additional CAs, which a server lists in its handshake.
 #[test]
 fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
     let folder = Folder::new("stores")?;
@@ -198,16 +198,16 @@ fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
             }
             third.stop()?;
             third.restart()?;
-            // The others must also fetch from it.
+            // The other brokers must also fetch from the restarted broker.
             let elect = r#"ElectLeaders 2 {"electionType": 0, "topicPartitions": null, "timeoutMs": 20000}"#;
-            wait_until("the third broker to lead", LIMIT, || {
+            wait_until("the third broker to become a leader", LIMIT, || {
                 let leads = || admin(&third).and_then(|mut it| run(&mut it, elect).and_then(|_| produce(&mut it)));
                 leads().is_ok_and(|count| 0 < count) && are_all_in_sync(&first).unwrap_or(false)
             })
             .with_context(|| first.tail())
         });
         is_over.store(true, Ordering::Relaxed);
-        load.join().ok().context("a panic")?.and(rotated)
+        load.join().ok().context("the producer thread panicked")?.and(rotated)
     })?;
     ensure!(0 < acknowledged.into_inner());
     Ok(())

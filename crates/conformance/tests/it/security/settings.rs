@@ -1,4 +1,4 @@
-//! SASL settings that Kafka accepts, and changes of them while a node runs.
+//! SASL configs that Kafka accepts, and changing them while a node runs.
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
@@ -38,7 +38,7 @@ fn a_node_needs_no_settings_for_the_listeners_of_other_nodes() -> Result<()> {
     Node::start_broker(Kind::target(), &controller, shared.with("node.id", "2")).map(drop)
 }
 
-/// Kafka confirms these changes, and applies them only after a restart.
+/// Kafka accepts these changes but applies them only after a restart.
 #[test]
 fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
     let mut node = Node::start(Kind::Ottla, options())?;
@@ -59,9 +59,12 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
     }
     let only_ada = format!("{PLAIN} user_ada={PASSWORD};");
     let denied = alter(&mut user(&node, "eve")?, 1, &[(USERS_JAAS, "a.PlainLoginModule")])?;
-    ensure!(denied.is_some_and(|it| it.contains("authorization")), "validated for anyone");
+    ensure!(
+        denied.is_some_and(|it| it.contains("authorization")),
+        "the config was validated before authorization"
+    );
     ensure!(alter(&mut admin, 1, &[(USERS_JAAS, &only_ada)])?.is_none());
-    wait_until("the change", LIMIT, || user(&node, "eve").is_err())?;
+    wait_until("the config change to apply", LIMIT, || user(&node, "eve").is_err())?;
     node.stop()?;
     node.restart()?;
     ensure!(user(&node, "eve").is_err() && user(&node, "ada").is_ok());
@@ -81,7 +84,7 @@ fn ottla_resolves_references_again_when_a_controller_gets_an_unchanged_value() -
     let set =
         || alter(&mut client(&first, first.controller(), None)?, 2, &[(USERS_JAAS, &only_eve)]);
     ensure!(set()?.is_none());
-    wait_until("the change", LIMIT, || user(&node, "ada").is_err())?;
+    wait_until("the config change to apply", LIMIT, || user(&node, "ada").is_err())?;
     std::fs::write(&secrets, "eve=rotated")?;
     ensure!(user(&node, "eve").is_ok() && set()?.is_none());
     wait_until("the new password", LIMIT, || user(&node, "eve").is_err())
@@ -92,7 +95,7 @@ fn with_file_provider(options: NodeOptions) -> NodeOptions {
     options.with("config.providers", "file").with("config.providers.file.class", class)
 }
 
-/// The static settings still have the user that the dynamic ones have removed.
+/// The static config still contains the user that the dynamic config removed.
 #[test]
 fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> Result<()> {
     let folder = Folder::new("secrets")?;
@@ -122,21 +125,21 @@ fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> R
                 std::fs::read_to_string(&log)
                     .is_ok_and(|it| it.contains("the listener stays closed"))
             };
-            wait_until("the error", LIMIT, is_logged)?;
+            wait_until("the error to be logged", LIMIT, is_logged)?;
             let brokers = run(&mut admin(&first)?, r#"Metadata 9 {"topics": []}"#)?;
             ensure!(brokers["brokers"].as_array().is_some_and(|all| all.len() == 1), "{brokers}");
             let removed = scope.spawn(|| client(&first, &address, Some("eve")).is_err());
             repair()?;
             ensure!(removed.join().is_ok_and(|is_rejected| is_rejected));
-            started.join().ok().context("a panic")?
+            started.join().ok().context("the restart thread panicked")?
         })?;
         user(&node, "ada")?;
     }
     Ok(())
 }
 
-/// The keys that Strimzi generates for a node with an internal SCRAM listener. Its provider of Kubernetes secrets is declared,
-/// and mounted files stand in for it.
+/// The config that Strimzi generates for a node with an internal SCRAM listener. Strimzi's Kubernetes secret provider
+/// is declared, but mounted files stand in for it.
 #[test]
 fn ottla_starts_from_strimzis_settings() -> Result<()> {
     let folder = Folder::new("strimzi")?;

@@ -1,4 +1,4 @@
-//! No request is decided by outdated ACLs or an outdated identity.
+//! No request is authorized using stale ACLs or a stale identity.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::RawClient;
@@ -23,7 +23,9 @@ fn fetch_request(offset: i64, wait_ms: i32) -> String {
 
 fn fetch_error(side: &mut Side, offset: i64, wait_ms: i32) -> Result<i64> {
     let response = run(side, &fetch_request(offset, wait_ms))?;
-    response["responses"][0]["partitions"][0]["errorCode"].as_i64().context("an error code")
+    response["responses"][0]["partitions"][0]["errorCode"]
+        .as_i64()
+        .context("the response has no error code")
 }
 
 fn produce(admin: &mut Side) -> Result<()> {
@@ -70,7 +72,7 @@ fn acls_that_changed_while_a_broker_was_down_decide_its_first_requests() -> Resu
             second.restart()?;
             fetches
                 .into_iter()
-                .map(|it| it.join().ok().context("a panic")?)
+                .map(|it| it.join().ok().context("a fetching thread panicked")?)
                 .collect::<Result<Vec<_>>>()
         })?;
         ensure!(errors[0] == DENIED && errors[1] != DENIED, "{allows_everyone}: {errors:?}");
@@ -98,13 +100,19 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
     };
     nodes.iter().try_for_each(|node| node.format(Kind::target()))?;
     nodes[0].start_as(Kind::target())?;
-    ensure!(!is_served(&nodes[0], "eve")? && is_served(&nodes[0], "node")?, "without a quorum");
+    ensure!(
+        !is_served(&nodes[0], "eve")? && is_served(&nodes[0], "node")?,
+        "only super users should be served without a quorum"
+    );
     nodes[1].start_as(Kind::target())?;
     wait_until("the ACLs to be loaded", LIMIT, || is_served(&nodes[0], "eve").unwrap_or(false))?;
-    // The ACLs on its disk may be outdated.
+    // The ACLs on the controller's disk may be stale.
     nodes.iter_mut().try_for_each(Node::kill9)?;
     nodes[0].restart()?;
-    ensure!(!is_served(&nodes[0], "eve")?, "after a restart without a quorum");
+    ensure!(
+        !is_served(&nodes[0], "eve")?,
+        "a regular user was served after a restart without a quorum"
+    );
     Ok(())
 }
 
@@ -117,15 +125,15 @@ fn ottla_denies_a_waiting_fetch_whose_acl_was_deleted() -> Result<()> {
     let mut eve = user(&node, "eve")?;
     wait_until("the ACL", LIMIT, || fetch_error(&mut eve, 0, 0).is_ok_and(|error| error == 0))?;
     let error = std::thread::scope(|scope| {
-        // If the deletion comes first, it is denied at once.
+        // If the ACL is deleted first, the fetch is denied immediately.
         let waiting = scope.spawn(|| fetch_error(&mut eve, 1, 20_000));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = user(&node, "eve")?;
-        wait_until("the deletion", LIMIT, || {
+        wait_until("the ACL deletion", LIMIT, || {
             fetch_error(&mut other, 0, 0).is_ok_and(|it| it == DENIED)
         })?;
         produce(&mut admin)?;
-        waiting.join().ok().context("a panic")?
+        waiting.join().ok().context("the fetching thread panicked")?
     })?;
     ensure!(error == DENIED, "{error}");
     Ok(())
@@ -163,15 +171,15 @@ ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "me
         ),
     )?;
     let response = std::thread::scope(|scope| {
-        // If the deletion comes first, it is denied at once.
+        // If the ACL is deleted first, the fetch is denied immediately.
         let waiting = scope.spawn(|| run(&mut eve, &share_fetch(1, 20_000)));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = user(&node, "eve")?;
-        wait_until("the deletion", LIMIT, || {
+        wait_until("the ACL deletion", LIMIT, || {
             fetch_error(&mut other, 0, 0).is_ok_and(|it| it == DENIED)
         })?;
         produce(&mut admin)?;
-        waiting.join().ok().context("a panic")?
+        waiting.join().ok().context("the fetching thread panicked")?
     })?;
     let partition = &response["responses"][0]["partitions"][0];
     let is_denied = response["errorCode"] == 30
@@ -215,6 +223,9 @@ DescribeClientQuotas 1 {"components": []}
   until topics[0].errorCode = 0
 CreateTopics 7 {"topics": [{"name": "explicit", "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000}"#;
     let response = run(&mut eve, script)?;
-    ensure!(response["topics"][0]["errorCode"] == 89, "not THROTTLING_QUOTA_EXCEEDED: {response}");
+    ensure!(
+        response["topics"][0]["errorCode"] == 89,
+        "expected THROTTLING_QUOTA_EXCEEDED: {response}"
+    );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `ottla cluster upgrade`, and what stops `ottla cluster roll`.
+//! `ottla cluster upgrade`, and the conditions that stop `ottla cluster roll`.
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{Cluster, wait_until};
@@ -22,12 +22,12 @@ fn features_stay_off_until_they_are_finalized() -> Result<()> {
     let everywhere_at = |level: i16| {
         nodes.all.iter().try_for_each(|node| {
             let words = format!("cluster upgrade status -b {}", node.bootstrap());
-            wait_until("the level", LIMIT, || {
+            wait_until("the metadata version", LIMIT, || {
                 nodes.json(&words).is_ok_and(|it| it["levels"]["metadata.version"] == level)
             })
         })
     };
-    // The controllers register a moment after their start.
+    // The controllers register shortly after they start.
     wait_until("a dry run", LIMIT, || nodes.ottla("cluster upgrade finalize --dry-run").is_ok())?;
     refused(&nodes, "cluster upgrade finalize", 2, "--yes")?;
     let status = nodes.json("cluster upgrade status")?;

@@ -1,4 +1,5 @@
-//! Versions of our own formats: each has a golden directory and a row in its table, and newer ones are refused unharmed.
+//! Versions of Ottla's own file formats. Each has a golden directory and a row in the versions table, and newer
+//! versions are rejected without being modified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use ottla_testkit::{Kind, Node, NodeOptions, ottla_at, ottla_binary, run_bounded
 use super::golden::{archives, unpack};
 use super::nodes::LIMIT;
 
-/// Each format's name, its magic, and the length of the version behind that.
+/// Each format's name, its magic bytes, and the length of the version field that follows them.
 const FORMATS: [(&str, &[u8], usize); 3] = [
     ("ottla-quorum.state", b"ottlaqst", 4),
     ("ottla-quorum.wal", b"ottlawal", 4),
@@ -40,7 +41,8 @@ fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
     found.flatten().collect()
 }
 
-/// So a version cannot rise without a new golden directory, while the old ones must go on opening.
+/// Ensures that a format version cannot be bumped without adding a golden directory, while the old directories must
+/// still open.
 #[test]
 fn every_version_that_is_written_is_recorded() -> Result<()> {
     let mut recorded = BTreeSet::new();
@@ -50,7 +52,7 @@ fn every_version_that_is_written_is_recorded() -> Result<()> {
     let node = Node::start(Kind::Ottla, NodeOptions::default())?;
     ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "16"], "")?;
     let keyed: String = (0..200).map(|key| format!("{key}:v\n")).collect();
-    wait_until("partitions that share a sync", LIMIT, || {
+    wait_until("a group commit to create the journal", LIMIT, || {
         ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &keyed).is_ok()
             && versions(&node).len() == FORMATS.len()
     })?;
@@ -68,7 +70,7 @@ fn every_version_that_is_written_is_recorded() -> Result<()> {
     Ok(())
 }
 
-/// Changes a file of a stopped node, which must then refuse to start with this line and leave all as it is.
+/// Modifies a file of a stopped node, which must then refuse to start with this message and leave all files unchanged.
 fn check_refusal(
     file: &str,
     said: &str,
@@ -127,7 +129,7 @@ fn a_node_that_is_too_old_or_too_new_says_so() -> Result<()> {
         );
         check_refusal("__cluster_metadata-0/00000000000000000000.log", &said, |log| {
             let last = Batches::new(log.clone().into()).last().context("no batch")??;
-            // A FeatureLevelRecord; offset and epoch of a batch are outside its checksum.
+            // A FeatureLevelRecord. A batch's base offset and leader epoch are not covered by its checksum.
             let record =
                 [&[1, 12, 0, u8::try_from(feature.len() + 1)?], feature.as_bytes(), &[0, level, 0]]
                     .concat();

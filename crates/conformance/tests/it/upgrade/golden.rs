@@ -1,5 +1,6 @@
-//! The directories of three nodes as releases have left them, stopped and killed, in `released/`. Today's binary must show of
-//! them what the release showed. `cargo xtask upgrade --record` adds those of a release.
+//! The data directories of three nodes as each release left them, after a clean shutdown and after a kill, in
+//! `released/`. The current binary must serve the same contents as the release did. `cargo xtask upgrade --record` adds
+//! a release's directories.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use super::nodes::{LIMIT, Nodes, Program, TODAY};
 use super::workload::{OUTPUTS, Workload, committed};
 use crate::promises::{recording, released};
 
-/// Nothing expires, however old the directories are.
+/// Returns options under which nothing expires, however old the directories are.
 fn options() -> NodeOptions {
     let never = i32::MAX.to_string();
     super::nodes::options()
@@ -42,7 +43,8 @@ pub(super) fn archives() -> Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// Nodes with the directories of an archive. All have other ports than the metadata knows, as after a move to new machines.
+/// Prepares nodes with the directories from an archive. Their ports differ from those in the metadata, as after a move
+/// to new machines.
 pub(super) fn unpack(archive: &Path) -> Result<Nodes> {
     let nodes = Nodes::prepare(0, &options())?;
     ensure!(
@@ -64,13 +66,13 @@ fn check(archive: &Path) -> Result<()> {
     nodes.start(&TODAY)?;
     let expected = std::fs::read_to_string(archive.with_file_name("contents.txt"))?;
     let mut found = String::new();
-    // New leaders show records once their followers have fetched.
+    // New leaders expose records only once their followers have fetched.
     let _ = wait_until("all contents", LIMIT, || {
         found = contents(&nodes).unwrap_or_else(|error| format!("{error:#}"));
         found == expected
     });
     assert_eq!(found, expected, "{}", nodes.tails());
-    // Only a coordinator that knows the open transaction can end it, which lets readers pass.
+    // Only a coordinator that has restored the open transaction can abort it, which unblocks consumers.
     nodes.ottla("txn fence mixed --yes")?;
     ottla_at(&nodes.brokers(), &["produce", "mixed"], "later\n")?;
     wait_until("the end of the open transaction", LIMIT, || {
@@ -78,7 +80,7 @@ fn check(archive: &Path) -> Result<()> {
     })
 }
 
-/// What clients can see, without what changes by a restart.
+/// Returns the client-visible state, omitting anything that changes with a restart.
 fn contents(nodes: &Nodes) -> Result<String> {
     let mut lines = Vec::new();
     for topic in OUTPUTS.into_iter().chain(["numbers", "count-counts-changelog"]) {
@@ -96,7 +98,7 @@ fn contents(nodes: &Nodes) -> Result<String> {
         ));
         lines.push(format!("topic {topic} configs {}", described[0]["configs"]));
     }
-    // Its last transaction is open, and a committed read to the end would wait for it.
+    // The topic's last transaction is open, so a `read_committed` read to the end would block.
     for how in ["--exit-at-end", "--read-committed --count 1"] {
         let records =
             nodes.ottla(&format!("consume mixed --from-beginning {how} --format %o=%v;"))?;

@@ -1,5 +1,5 @@
-//! The directory of a node that was killed while its journal had records, as releases have left it, in `released/`.
-//! Today's binary must restore the records after the segments have lost them, as in a power cut.
+//! The data directory of a node that was killed while its journal held records, as each release left it, in
+//! `released/`. The current binary must restore those records after the segments have lost them, as in a power failure.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,7 +34,7 @@ fn journals_of_every_release_are_replayed() -> Result<()> {
     }
     let archives = released()?.into_iter().map(|folder| folder.join(ARCHIVE));
     let archives: Vec<_> = archives.filter(|archive| archive.exists()).collect();
-    ensure!(!archives.is_empty(), "no journal is recorded");
+    ensure!(!archives.is_empty(), "no release has a recorded journal");
     archives
         .iter()
         .try_for_each(|archive| check(archive).with_context(|| archive.display().to_string()))

@@ -1,4 +1,4 @@
-//! A cluster whose nodes may run different programs, restarted by `ottla cluster roll`.
+//! A cluster whose nodes may run different binaries and are restarted by `ottla cluster roll`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -12,14 +12,14 @@ use serde_json::Value;
 
 pub(super) const LIMIT: Duration = Duration::from_secs(120);
 
-/// A binary of Ottla, or a folder of Kafka's jars; without a path, the one that other tests run.
+/// An Ottla binary or a directory of Kafka's jars. Without a path, the default that other tests use.
 #[derive(Clone)]
 pub(super) struct Program(pub(super) Kind, pub(super) Option<PathBuf>);
 
 pub(super) const TODAY: Program = Program(Kind::Ottla, None);
 
 pub(super) struct Nodes {
-    /// By id from 1 on; the last three are the brokers.
+    /// The nodes in id order, starting at 1. The last three are the brokers.
     pub(super) all: Vec<Node>,
     pub(super) folder: Folder,
 }
@@ -33,12 +33,12 @@ pub(super) fn options() -> NodeOptions {
         .with("transaction.state.log.replication.factor", "3")
         .with("transaction.state.log.min.isr", "2")
         .with("transaction.state.log.num.partitions", "3")
-        // Snapshots of the metadata are written, read and sent all the time.
+        // Metadata snapshots are written, loaded and transferred constantly.
         .with("metadata.log.max.record.bytes.between.snapshots", "8192")
 }
 
 impl Nodes {
-    /// Three brokers, which are the controllers too unless some are `apart`.
+    /// Prepares three brokers and `apart` dedicated controllers. With none, the brokers are also the controllers.
     pub(super) fn prepare(apart: u32, options: &NodeOptions) -> Result<Self> {
         let folder = Folder::new("roll")?;
         if apart == 0 {
@@ -58,7 +58,7 @@ impl Nodes {
         Ok(Self { all, folder })
     }
 
-    /// Formats what is new and starts all, at the same time because none answers without the others.
+    /// Formats new nodes and starts all nodes concurrently, because none responds without the others.
     pub(super) fn start(&mut self, Program(kind, path): &Program) -> Result<()> {
         self.each(|node| {
             node.use_program(path.clone());
@@ -89,7 +89,7 @@ impl Nodes {
         self.all.iter().map(Node::tail).collect()
     }
 
-    /// Today's `ottla` with these words.
+    /// Returns a command that runs the current `ottla` with these arguments.
     pub(super) fn command(&self, words: &str) -> Result<Command> {
         let mut command = Command::new(ottla_binary()?);
         command
@@ -113,8 +113,8 @@ impl Nodes {
         Ok(serde_json::from_str(&self.ottla(&format!("{words} --json"))?)?)
     }
 
-    /// Restarts each node as `to` when the roll asks for it; returns their ids in that order. The roll's own command only
-    /// leaves a note and ends at once, as `kubectl delete pod --wait=false` would.
+    /// Restarts each node as `to` when the roll requests it, and returns the node ids in that order. The roll's restart
+    /// command only writes a marker file and exits immediately, like `kubectl delete pod --wait=false`.
     pub(super) fn roll(&mut self, to: &Program, flags: &[&str]) -> Result<Vec<usize>> {
         let note = self.folder.path().join("next");
         let mut command = self.command("cluster roll --wait 100 --command")?;
@@ -132,14 +132,14 @@ impl Nodes {
             std::fs::remove_file(&note)?;
             let node = &mut self.all[id - 1];
             node.stop()?;
-            ensure!(!note.exists(), "the roll goes on while node {id} is down\n{}", roll.tail());
+            ensure!(!note.exists(), "the roll continued while node {id} was down\n{}", roll.tail());
             node.use_program(to.1.clone());
             node.start_within(to.0, LIMIT)?;
             order.push(id);
         }
     }
 
-    /// Leaves what an interrupted roll leaves.
+    /// Writes the state file of an interrupted roll that has finished node `id`.
     pub(super) fn mark_done(&self, id: usize) -> Result<()> {
         let cluster = self.ottla("cluster id")?;
         let state = serde_json::json!({"version": 1, "cluster_id": cluster.trim(), "done": [id]});

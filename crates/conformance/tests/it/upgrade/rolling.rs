@@ -1,6 +1,6 @@
-//! Rolling upgrades under load. Alone, each test rolls today's binary once. `cargo xtask upgrade` names another program
-//! and the number of rounds there and back, and then the gaps between writes have a limit too.
-#![allow(clippy::print_stderr, reason = "a long run shows its rounds")]
+//! Rolling upgrades under load. By default, each test rolls the current binary once. `cargo xtask upgrade` specifies
+//! another program and the number of upgrade and downgrade rounds, and then the gaps between writes are limited too.
+#![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
@@ -27,7 +27,7 @@ fn ottla_apart() -> Result<()> {
     check(Nodes::prepare(3, &options())?, &former(Kind::Ottla))
 }
 
-/// Kafka's controller stays, because its quorum and ours do not mix.
+/// Kafka's controller is not rolled, because Kafka and Ottla controllers cannot share a quorum.
 #[test]
 fn kafka_brokers() -> Result<()> {
     ensure_java!();
@@ -58,12 +58,12 @@ fn check(mut nodes: Nodes, former: &Program) -> Result<()> {
     }
     let state = workload.finish(&nodes)?;
     eprintln!("{state}");
-    // Before 4.3 (KIP-1251), Kafka refuses offsets of a member whose epoch it has just raised.
+    // Before 4.3 (KIP-1251), Kafka rejects offset commits from a member whose epoch it has just bumped.
     ensure!(state["others"]["aborted"] == 0 || of_kafka && former.1.is_some(), "{state}");
     let gap = state["longest_gap_ms"].as_u64().context("gap")?;
     ensure!(
         rounds.is_none() || of_kafka || gap <= GAP_MAX_MS,
-        "a partition took no write for {gap} ms"
+        "a partition accepted no writes for {gap} ms"
     );
     Ok(())
 }

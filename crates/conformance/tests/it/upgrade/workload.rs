@@ -1,5 +1,5 @@
-//! Java's clients with their default timeouts: an idempotent producer of numbers, a transactional copy in a group of each
-//! protocol, a count by Kafka Streams, and admin calls.
+//! Java clients with their default timeouts: an idempotent producer of numbers, a transactional copy job for each group
+//! protocol, a Kafka Streams count, and admin calls.
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::Driver;
@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 
 use super::nodes::{LIMIT, Nodes};
 
-/// Each must get every number once, as a key with the value 1.
+/// The output topics. Each must receive every number exactly once, as a key with the value 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
 
 pub(super) struct Workload(pub(super) Driver);
 
 impl Workload {
-    /// Returns when all clients are at work.
+    /// Starts the clients and returns once all of them are making progress.
     pub(super) fn start(nodes: &Nodes, per_second: u32) -> Result<Self> {
         for topic in OUTPUTS.into_iter().chain(["numbers"]) {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
@@ -35,7 +35,7 @@ impl Workload {
         Ok(workload)
     }
 
-    /// The producer's counts and its longest gap; fails if a client has met an error.
+    /// Returns the producer's counts and longest gap. Fails if any client has hit an error.
     pub(super) fn state(&mut self) -> Result<Value> {
         let mut state = self.0.call(&json!({"do": "load.state", "load": "numbers"}))?;
         state["others"] = self.0.call(&json!({"do": "steady.state"}))?;
@@ -46,7 +46,7 @@ impl Workload {
         Ok(state)
     }
 
-    /// Waits until every group has committed all that was sent so far.
+    /// Waits until every group has committed offsets for everything sent so far.
     pub(super) fn wait_for_progress(&mut self, nodes: &Nodes) -> Result<()> {
         let sent = self.state()?["sent"].as_u64().context("sent")?.max(1);
         for group in ["classic", "consumer", "count"] {
@@ -63,7 +63,7 @@ impl Workload {
         self.state().map(drop)
     }
 
-    /// Stops all clients, and checks that each number has arrived once everywhere.
+    /// Stops all clients, and checks that each number arrived exactly once in every output topic.
     pub(super) fn finish(&mut self, nodes: &Nodes) -> Result<Value> {
         let sent = self.0.call(&json!({"do": "load.stop", "load": "numbers"}))?["sent"]
             .as_u64()
@@ -84,7 +84,7 @@ impl Workload {
             })?;
             ensure!(
                 read == expected,
-                "{topic} has {} records, and not each of {sent} numbers once",
+                "{topic} has {} records, expected each of {sent} numbers exactly once",
                 read.len()
             );
         }
@@ -95,7 +95,7 @@ impl Workload {
     }
 }
 
-/// The committed records of a topic in this format, sorted.
+/// Returns a topic's committed records in this format, sorted.
 pub(super) fn committed(nodes: &Nodes, topic: &str, format: &str) -> Result<Vec<String>> {
     let text = nodes.ottla(&format!(
         "consume {topic} --from-beginning --exit-at-end --read-committed --format {format}\\n"

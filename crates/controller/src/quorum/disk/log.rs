@@ -1,4 +1,4 @@
-//! The metadata log: opens it, and changes it so that a shortage never leaves it unusable.
+//! Opens the metadata log and modifies it in such a way that a resource shortage never leaves it unusable.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -13,18 +13,19 @@ use parking_lot::Mutex;
 
 use super::MetadataDiskError;
 
-/// The log of committed metadata. Other threads read it for observers.
+/// The log of committed metadata. Other threads read it to serve observers.
 pub(super) struct MetadataLog {
     pub(super) shared: Arc<Mutex<FsLog>>,
-    /// A shortage has interrupted a change. After any other failure the files cannot be trusted without a restart.
+    /// Whether a resource shortage interrupted a modification. After any other failure, the files cannot be trusted
+    /// until a restart.
     needs_recovery: Cell<bool>,
 }
 
-/// What the log is opened with.
+/// Options for opening the log.
 pub(super) struct LogStart {
-    /// Whether the last run closed it.
+    /// Whether the previous run closed the log cleanly.
     pub(super) clean: bool,
-    /// End of the oldest snapshot.
+    /// End offset of the oldest snapshot.
     pub(super) offset: Offset,
     pub(super) config: Arc<LogConfig>,
     pub(super) now: WallTime,
@@ -37,8 +38,8 @@ impl MetadataLog {
         root: &Path,
         start: &LogStart,
     ) -> Result<Self, MetadataDiskError> {
-        let topic =
-            TopicName::parse(METADATA_TOPIC).unwrap_or_else(|_| unreachable!("a valid name"));
+        let topic = TopicName::parse(METADATA_TOPIC)
+            .unwrap_or_else(|_| unreachable!("the metadata topic name is valid"));
         let info = OpenInfo {
             partition: TopicPartition::new(topic, PartitionIndex::ZERO),
             topic_id: Some(TopicId::METADATA),
@@ -56,13 +57,13 @@ impl MetadataLog {
             PartitionLog::create(storage.clone(), root, partition, topic_id, log_start, config, now)
         });
         let log = match created {
-            // A crash while a snapshot was installed may leave leader epochs without a segment.
+            // A crash during snapshot installation may leave leader epochs but no segment.
             None | Some(Err(OpenError::Exists { .. })) => {
                 let (log, report) =
                     UnrecoveredLog::open(storage.clone(), directory, info)?.recover()?;
                 if report.truncated_bytes > 0 {
                     let bytes = report.truncated_bytes;
-                    tracing::warn!(bytes, "a torn tail of the metadata log was cut off");
+                    tracing::warn!(bytes, "truncated a torn write at the end of the metadata log");
                 }
                 log
             }
@@ -71,7 +72,7 @@ impl MetadataLog {
         Ok(Self { shared: Arc::new(Mutex::new(log)), needs_recovery: Cell::new(false) })
     }
 
-    /// Runs a change. If it fails because of a shortage, the call can be repeated.
+    /// Applies a modification. The call can be retried if it fails because of a resource shortage.
     pub(super) fn change<T>(
         &self,
         now: WallTime,

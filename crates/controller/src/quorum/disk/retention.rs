@@ -1,8 +1,8 @@
-//! How long old metadata is kept: `metadata.max.retention.bytes` and `metadata.max.retention.ms`.
+//! Metadata retention: `metadata.max.retention.bytes` and `metadata.max.retention.ms`.
 //!
-//! The log's own retention is not used, because snapshots decide what may be deleted (KIP-630): while a limit is
-//! exceeded and another snapshot is left, the oldest snapshot is deleted together with the log below the next one. A
-//! follower that needs deleted records begins with the newest snapshot.
+//! Regular log retention is not used, because snapshots determine what may be deleted (KIP-630): while a limit is
+//! exceeded and another snapshot remains, the oldest snapshot is deleted together with the log below the next one. A
+//! follower that needs deleted records starts from the newest snapshot.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use ottla_types::{Timestamp, WallTime};
 
 use super::{MetadataDisk, MetadataDiskError, io_error, snapshot};
 
-/// The limits; `None` means no limit.
+/// Retention limits; `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Retention {
-    /// Bytes of log and snapshots together.
+    /// Maximum combined size of the log and its snapshots.
     pub bytes: Option<u64>,
-    /// Age of the newest record that a snapshot covers.
+    /// Maximum age of the newest record in a snapshot.
     pub age: Option<Duration>,
 }
 
 impl MetadataDisk {
-    /// Deletes old snapshots and the log below the oldest one that is kept.
+    /// Deletes old snapshots and the log below the oldest retained snapshot.
     pub(in crate::quorum) fn delete_old(&mut self, now: WallTime) -> Result<(), MetadataDiskError> {
         let all = snapshot::list(&self.storage, &self.directory)?;
         let mut total: u64 = all.iter().map(|(_, bytes)| bytes).sum();
@@ -35,7 +35,7 @@ impl MetadataDisk {
             self.begin_at(*next, now)?;
             let path = self.directory.join(oldest.file_name());
             self.storage.remove_file(&path).map_err(|source| io_error(&path, source))?;
-            tracing::info!(snapshot = %oldest, "old metadata deleted");
+            tracing::info!(snapshot = %oldest, "deleted old metadata snapshot and log segments");
             self.oldest_snapshot = Some(*next);
             total -= bytes;
         }
@@ -53,19 +53,20 @@ impl MetadataDisk {
         Ok(newest < now.minus(age).as_millis())
     }
 
-    /// Starts the log at a snapshot, and deletes whole segments below it.
+    /// Advances the log start offset to the end of a snapshot and deletes the segments entirely below it.
     fn begin_at(&mut self, id: SnapshotId, now: WallTime) -> Result<(), MetadataDiskError> {
         let delete = |log: &mut FsLog| {
             let end = log.end_offset();
             log.delete_records(id.end, end)?;
             let Some(expiry) = log.expire(now, end)? else { return Ok(None) };
-            // A power cut may bring the files back. That does no harm: a start lets the log begin at its oldest snapshot.
+            // A power loss may bring the files back. That is harmless: on startup the log begins at the oldest
+            // snapshot.
             Ok(log.delete_expired(expiry)?)
         };
         let Some(files) = self.space.attempt(|| self.log.change(now, delete))? else {
             return Ok(());
         };
-        // Readers of these files have them open.
+        // Active readers already have these files open.
         files.remove().map_err(|source| io_error(&self.directory, source))
     }
 }
@@ -93,7 +94,7 @@ mod tests {
         MetadataDisk::open(&root, true, config, now, trigger, retention).unwrap().0
     }
 
-    /// Appends a batch of one record at each of these times, with a snapshot after each.
+    /// Appends a single-record batch at each of `times`, and writes a snapshot after each.
     fn fill(disk: &mut MetadataDisk, times: &[i64]) {
         for &time in times {
             let wall = WallTime::from_millis(time);
@@ -130,7 +131,7 @@ mod tests {
         assert_eq!(kept(&disk), (vec![1, 2, 3, 4], 0));
         disk.delete_old(WallTime::from_millis(3_100)).unwrap();
         assert_eq!(kept(&disk), (vec![3, 4], 3));
-        // One snapshot is left, however old.
+        // The last snapshot is retained regardless of age.
         disk.delete_old(WallTime::from_millis(9_000)).unwrap();
         assert_eq!(kept(&disk), (vec![4], 4));
         drop(disk);

@@ -1,6 +1,7 @@
-//! Reads and writes files of snapshots piece by piece: however large one is, memory holds the image and one piece.
+//! Reads and writes snapshot files in chunks, so that memory use is the image plus one chunk regardless of snapshot
+//! size.
 //!
-//! `ottla_quorum` defines header and footer, `ottla_metadata` the records.
+//! `ottla_quorum` defines the header and footer; `ottla_metadata` defines the records.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,24 +16,24 @@ use ottla_types::Timestamp;
 
 use super::{MetadataDiskError, batch_records, io_error};
 
-/// Bytes that are read or written at a time; a batch that is larger is read as a whole.
+/// Number of bytes read or written at a time. A larger batch is read in full.
 const PIECE: usize = 4 << 20;
-/// Most records in one batch of a snapshot, and about the most bytes of their values.
+/// Maximum record count and approximate maximum value bytes per snapshot batch.
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The content of a snapshot.
+/// The contents of a snapshot.
 #[derive(Clone)]
 pub(super) struct Loaded {
-    /// The metadata.
+    /// The metadata image.
     pub(super) image: ClusterImage,
     /// `kraft.version` and voters.
     pub(super) control: ControlState,
-    /// Append time of the newest record that it covers.
+    /// Append time of the newest record in the snapshot.
     pub(super) last_timestamp: Timestamp,
 }
 
-/// What a directory holds; nothing if it does not exist.
+/// Lists a directory; a missing directory is treated as empty.
 pub(super) fn entries(
     storage: &FsStorage,
     directory: &Path,
@@ -87,7 +88,7 @@ fn load_in_pieces(
     Ok(Loaded { image: loader.finish(), control, last_timestamp })
 }
 
-/// Append time of the newest record that a snapshot covers, from its header alone.
+/// Reads the append time of a snapshot's newest record from its header only.
 pub(super) fn last_timestamp(
     storage: &FsStorage,
     directory: &Path,
@@ -103,10 +104,10 @@ pub(super) fn last_timestamp(
     reader.last_timestamp().ok_or_else(|| damaged(SnapshotError::NoHeader))
 }
 
-/// The header lies within these first bytes.
+/// Read size that is large enough for the header.
 const HEADER_PIECE: usize = 4 << 10;
 
-/// Passes one batch after the other to `each` until that returns false; returns whether bytes are left that are no
+/// Calls `each` for every batch until it returns false. Returns whether there are trailing bytes that do not form a
 /// batch.
 fn each_batch(
     storage: &FsStorage,
@@ -119,7 +120,7 @@ fn each_batch(
     let len = StorageFile::len(&file).map_err(failed)?;
     let (mut position, mut rest) = (0, Bytes::new());
     while position < len {
-        // A batch that has begun is read as a whole.
+        // Read at least the remainder of a partially buffered batch.
         let begun = batch_len(&rest).unwrap_or_default().saturating_sub(rest.len());
         let left = usize::try_from(len - position).unwrap_or(usize::MAX);
         let wanted = piece.max(begun).min(left);
@@ -138,7 +139,7 @@ fn each_batch(
     Ok(!rest.is_empty())
 }
 
-/// Reads `len` bytes, all of which the file must have.
+/// Reads exactly `len` bytes; fails if the file is too short.
 pub(super) fn read_exact<F: StorageFile>(
     file: &F,
     position: u64,
@@ -156,7 +157,7 @@ pub(super) fn read_exact<F: StorageFile>(
     Ok(content)
 }
 
-/// Writes a snapshot under a temporary name, and renames it once it is on disk.
+/// Writes a snapshot under a temporary name and renames it once it is fsynced.
 pub(super) fn write(
     storage: &FsStorage,
     directory: &Path,
@@ -182,8 +183,8 @@ pub(super) fn write(
     file.complete(storage, directory)
 }
 
-/// A snapshot that is being written, or received from another controller, under a temporary name. It is removed when it
-/// is dropped, because it may be what has filled the disk.
+/// A snapshot being written, or received from another controller, under a temporary name. The file is removed on drop
+/// because it may be the cause of a full disk.
 pub(crate) struct PartialSnapshot {
     file: <FsStorage as Storage>::File,
     part: PathBuf,
@@ -192,7 +193,7 @@ pub(crate) struct PartialSnapshot {
 }
 
 impl PartialSnapshot {
-    /// Creates an empty file; what an earlier attempt left is gone.
+    /// Creates an empty file, replacing any leftover from an earlier attempt.
     pub(crate) fn create(
         storage: &FsStorage,
         directory: &Path,
@@ -208,7 +209,7 @@ impl PartialSnapshot {
         self.position
     }
 
-    /// Appends the next bytes.
+    /// Appends `bytes` to the file.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), MetadataDiskError> {
         let written = self.file.write_at(&[bytes], self.position);
         written.map_err(|source| io_error(&self.part, source))?;
@@ -216,7 +217,7 @@ impl PartialSnapshot {
         Ok(())
     }
 
-    /// Reads a received snapshot, and renames it if it is complete; returns its control records.
+    /// Validates a received snapshot and renames it if it is complete; returns its control state.
     pub(crate) fn accept(
         self,
         storage: &FsStorage,
@@ -242,15 +243,15 @@ impl PartialSnapshot {
 impl Drop for PartialSnapshot {
     fn drop(&mut self) {
         if let Err(error) = if_exists(FsStorage::default().remove_file(&self.part)) {
-            tracing::warn!(path = %self.part.display(), %error, "an incomplete snapshot cannot be removed");
+            tracing::warn!(path = %self.part.display(), %error, "failed to remove an incomplete snapshot");
         }
     }
 }
 
-/// Kafka's suffix for files that are not complete.
+/// Kafka's suffix for incomplete snapshot files.
 const UNFINISHED: &str = ".part";
 
-/// Deletes incomplete snapshots that a crash has left.
+/// Deletes incomplete snapshots left by a crash.
 pub(super) fn delete_unfinished(
     storage: &FsStorage,
     directory: &Path,
@@ -314,7 +315,7 @@ mod tests {
 
     const ID: SnapshotId = SnapshotId { end: Offset(70_000), epoch: LeaderEpoch(3) };
 
-    /// An image whose snapshot has several batches; each config takes so many bytes.
+    /// An image whose snapshot spans several batches: `configs` configs of `bytes` bytes each.
     fn image(configs: usize, bytes: usize) -> ClusterImage {
         let mut image = ClusterImage::new();
         let version = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 30 };
@@ -353,7 +354,7 @@ mod tests {
                 piece,
             )
             .unwrap();
-            assert!(loaded.image == image, "in pieces of {piece}");
+            assert!(loaded.image == image, "chunk size {piece}");
             assert_eq!((loaded.image.end(), loaded.image.epoch()), (ID.end, ID.epoch));
             assert_eq!(loaded.last_timestamp, Timestamp(77));
         }

@@ -1,7 +1,8 @@
-//! Gets the quorum's writes through a full disk or a lack of file descriptors.
+//! Lets the quorum's writes survive a full disk or file descriptor exhaustion.
 //!
-//! A write that finds the disk full is repeated with the directory's reserved space. When that is used up, or no
-//! descriptor is free, the quorum's thread waits and repeats it: the other nodes see a paused node, which Raft allows.
+//! A write that hits a full disk is retried using the directory's reserved space. When that is used up, or no file
+//! descriptor is available, the quorum thread waits and retries. To other nodes this node appears paused, which Raft
+//! tolerates.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use parking_lot::{Condvar, Mutex};
 
 use super::MetadataDiskError;
 
-/// Between two attempts of a write that waits.
+/// Backoff between retries of a stalled write.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The reserved space of the metadata log directory, and the shortage that its writes wait for.
+/// Tracks the reserved space of the metadata log directory and the resource shortage, if any, that is stalling its
+/// writes.
 #[derive(Debug)]
 pub struct MetadataSpace {
     dir: PathBuf,
@@ -40,23 +42,23 @@ impl MetadataSpace {
         &self.dir
     }
 
-    /// Its reserved space.
+    /// The directory's reserved space.
     pub fn reserve(&self) -> &Reserve<FsStorage> {
         &self.reserve
     }
 
-    /// The shortage that a write is waiting for. This node takes no part in the quorum meanwhile.
+    /// The resource shortage that is stalling a write. While stalled, this node does not participate in the quorum.
     pub fn stalled_by(&self) -> Option<Shortage> {
         self.state.lock().stalled_by
     }
 
-    /// Makes a write that waits fail, because the node is shutting down.
+    /// Makes a stalled write fail because the node is shutting down.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.stopped.notify_all();
     }
 
-    /// Runs a write that is safe to repeat, with reserved space if the disk is full.
+    /// Runs an idempotent write, retrying with reserved space if the disk is full.
     pub(super) fn attempt<T>(
         &self,
         write: impl FnMut() -> Result<T, MetadataDiskError>,
@@ -64,7 +66,7 @@ impl MetadataSpace {
         self.reserve.retry(Priority::Metadata, write)
     }
 
-    /// As [`MetadataSpace::attempt`], but waits for as long as a shortage lasts.
+    /// Like [`MetadataSpace::attempt`], but keeps retrying for as long as a shortage lasts.
     pub(super) fn retry<T>(
         &self,
         mut write: impl FnMut() -> Result<T, MetadataDiskError>,
@@ -77,11 +79,11 @@ impl MetadataSpace {
             match (std::mem::replace(&mut state.stalled_by, shortage), shortage) {
                 (None, Some(shortage)) => tracing::error!(
                     %dir,
-                    "the metadata log is out of {shortage}: this node neither applies nor commits metadata until that is \
-                     available again"
+                    "the metadata log is out of {shortage}; this node cannot apply or commit metadata until \
+                     more is available"
                 ),
                 (Some(_), None) if written.is_ok() => {
-                    tracing::info!(%dir, "the metadata log is written again");
+                    tracing::info!(%dir, "writes to the metadata log have resumed");
                 }
                 _ => {}
             }

@@ -1,6 +1,6 @@
-//! `uniform` for members with different subscriptions. Members keep the partitions they still
-//! subscribe to, free partitions go to the subscriber with the fewest, and then partitions move
-//! from the subscribers with the most to those with the fewest until nothing improves.
+//! The `uniform` assignor for heterogeneous subscriptions. Members keep the partitions they still subscribe to, and
+//! unassigned partitions go to the least loaded subscriber. Partitions then move from the most loaded to the least
+//! loaded subscribers until the balance stops improving.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::Spec;
 use crate::consumer::member::Partitions;
 use crate::names::MemberId;
 
-/// Most passes over all topics.
+/// The maximum number of balancing passes over all topics.
 const ROUNDS_MAX: usize = 16;
 
 pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
@@ -27,11 +27,11 @@ pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
 struct Builder<'a> {
     group: &'a Spec,
     members: Vec<&'a MemberId>,
-    /// Members of each topic, by position.
+    /// The subscribers of each topic, as indexes into `members`.
     subscribers: BTreeMap<TopicId, Vec<usize>>,
-    /// The new owner of each partition, as a position.
+    /// The new owner of each partition, as an index into `members`.
     owners: BTreeMap<TopicId, Vec<Option<usize>>>,
-    /// Number of partitions that each member gets.
+    /// The number of partitions assigned to each member.
     sizes: Vec<usize>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Builder<'a> {
         let mut topics: Vec<TopicId> = topics.collect();
         topics.sort_by(|one, other| {
             let ((p1, s1), (p2, s2)) = (shape(one), shape(other));
-            // p2 / s2 against p1 / s1, without fractions.
+            // Compares p2 / s2 with p1 / s1 by cross-multiplying.
             let ratio: Ordering = (p2 * s1).cmp(&(p1 * s2));
             ratio.then(s1.cmp(&s2)).then(java_order(*one).cmp(&java_order(*other)))
         });
@@ -102,8 +102,8 @@ impl<'a> Builder<'a> {
     fn balance(&mut self) {
         let shared = self.subscribers.iter().filter(|(_, members)| 2 <= members.len());
         let topics = self.sorted(shared.map(|(topic, _)| *topic));
-        // The last topic in which a partition moved. When the loop reaches it again without a move,
-        // it is done.
+        // The last topic in which a partition moved. Balancing is complete when the loop returns to it without another
+        // move.
         let mut last = None;
         for _ in 0..ROUNDS_MAX {
             for (position, topic) in topics.iter().enumerate() {
@@ -164,7 +164,7 @@ impl<'a> Builder<'a> {
         if let Some(before) = self.owner(topic, slot)
             && let Some(size) = self.sizes.get_mut(before)
         {
-            assert!(0 < *size, "an owner has partitions");
+            assert!(0 < *size, "an owner must have at least one partition");
             *size -= 1;
         }
         add(&mut self.sizes, member);
@@ -204,8 +204,8 @@ fn java_order(id: TopicId) -> (i64, i64) {
     (half(whole >> 64), half(whole))
 }
 
-/// The subscribers of a topic, sorted by their number of partitions, with one level that rises from
-/// the smallest and one that sinks from the largest.
+/// A topic's subscribers, sorted by partition count, with one range that grows from the least loaded end and one from
+/// the most loaded end.
 struct Scale {
     sorted: Vec<usize>,
     low: Level,
@@ -213,7 +213,7 @@ struct Scale {
 }
 
 struct Level {
-    /// Number of partitions that each member of this level has.
+    /// The partition count of every member in this range.
     size: isize,
     start: usize,
     end: usize,
@@ -258,14 +258,14 @@ impl Scale {
             next = 0;
         }
         self.low.next = Some(next + 1);
-        self.sorted.get(next).copied().expect("the lower level has a member")
+        self.sorted.get(next).copied().expect("the least loaded range must not be empty")
     }
 
     fn next_heaviest(&mut self, sizes: &[usize]) -> Option<usize> {
         if self.high.next.is_none_or(|next| next < self.high.start) {
             let below = self.high.start.checked_sub(1);
             match below.and_then(|below| self.size_at(below, sizes)) {
-                // All members of the level were excluded: go on with the next lower level.
+                // All members in the range were excluded: continue with the next lower partition count.
                 Some(size) if self.high.end <= self.high.start => self.high.size = size,
                 _ => self.high.size -= 1,
             }
@@ -281,7 +281,7 @@ impl Scale {
         self.sorted.get(next).copied()
     }
 
-    /// Excludes the member returned last from the upper level: it has no partition to give.
+    /// Excludes the last returned member from the most loaded range, because it has no partition to give away.
     fn exclude_heaviest(&mut self) {
         let position = self.high.next.map_or(0, |next| next + 1);
         let Some(last) = self.high.end.checked_sub(1) else { return };

@@ -1,5 +1,5 @@
-//! `range`: splits each topic into one range for each subscriber; static members come first, sorted
-//! by instance id.
+//! The `range` assignor: splits each topic into one range per subscriber. Static members come first, sorted by instance
+//! id.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Properties of the assignors on random groups, and the ranges of a known one.
+//! Property tests of the assignors on random groups, and an example test of `range`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ fn spec(topics: &[u32], wishes: &[Vec<bool>]) -> Spec {
     Spec { members, partitions, homogeneous }
 }
 
-/// Makes an assignment the members' previous one.
+/// Stores `assigned` as the members' previous assignment.
 fn settle(spec: &mut Spec, assigned: &BTreeMap<MemberId, Partitions>) {
     for (id, member) in &mut spec.members {
         member.before = assigned.get(id).cloned().unwrap_or_default();
@@ -45,15 +45,21 @@ fn check_whole(spec: &Spec, assigned: &BTreeMap<MemberId, Partitions>) {
     let mut owners: BTreeMap<(TopicId, PartitionIndex), &MemberId> = BTreeMap::new();
     for (id, partitions) in assigned {
         for (topic, all) in partitions {
-            assert!(!all.is_empty(), "no topic without partitions");
-            assert!(spec.members[id].topics.contains(topic), "not subscribed");
+            assert!(!all.is_empty(), "an assigned topic has no partitions");
+            assert!(
+                spec.members[id].topics.contains(topic),
+                "a member was assigned a topic that it does not subscribe to"
+            );
             for index in all.iter() {
-                assert!(owners.insert((*topic, index), id).is_none(), "one owner");
+                assert!(
+                    owners.insert((*topic, index), id).is_none(),
+                    "a partition has more than one owner"
+                );
             }
         }
     }
     let all: u32 = spec.partitions.values().sum();
-    assert_eq!(owners.len(), usize::try_from(all).unwrap(), "none is left");
+    assert_eq!(owners.len(), usize::try_from(all).unwrap(), "every partition must be assigned");
 }
 
 fn sizes(assigned: &BTreeMap<MemberId, Partitions>) -> Vec<usize> {
@@ -85,7 +91,7 @@ proptest! {
         let mut spec = spec(&topics, &wishes);
         let first = assignor.assign(&spec);
         check_whole(&spec, &first);
-        // Without a change of the group no partition moves.
+        // If the group is unchanged, no partition moves.
         settle(&mut spec, &first);
         let second = assignor.assign(&spec);
         prop_assert_eq!(moved(&first, &second), 0);

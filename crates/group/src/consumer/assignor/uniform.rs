@@ -1,5 +1,5 @@
-//! `uniform` for members that all subscribe to the same topics. Partition counts differ by at most
-//! one. Members keep what they have up to their quota; the rest goes to members below theirs.
+//! The `uniform` assignor for homogeneous subscriptions. Partition counts differ by at most one. Members keep their
+//! partitions up to their quota; the rest go to members that are below quota.
 
 use std::collections::BTreeMap;
 
@@ -44,8 +44,7 @@ pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
             }
         }
         let mut takes_extra = may_have_extra;
-        // An extra partition goes first to members that have one already, if there are enough of
-        // them.
+        // Prefer members that already own an extra partition, as long as enough members remain to take the extras.
         if 0 < quota && may_have_extra && extra < count - position {
             quota -= 1;
             takes_extra = false;
@@ -67,11 +66,11 @@ pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
             mine.entry(topic).or_default().extend(partitions);
         }
     }
-    assert!(free.next().is_none(), "quotas add up to the partitions");
+    assert!(free.next().is_none(), "the quotas must add up to the partition count");
     all
 }
 
-/// Partitions without an owner, and the number of all partitions.
+/// Returns the unassigned partitions and the total partition count.
 fn free_partitions(group: &Spec) -> (Vec<(TopicId, PartitionIndex)>, usize) {
     let (mut free, mut total) = (Vec::new(), 0);
     for (topic, count) in &group.partitions {

@@ -1,5 +1,4 @@
-//! The clients: they join, send heartbeats, sync and leave in their protocol, and act on the
-//! responses.
+//! Simulated clients, which join, heartbeat, sync and leave according to their protocol, and handle the responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,7 +43,7 @@ impl World {
 
     pub(super) fn beat(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        // Revoked partitions are given up before the next request reports it.
+        // The client revokes partitions before the next request acknowledges the revocation.
         client.owned = client.owned.intersection(&client.told).copied().collect();
         match (client.speech, client.epoch) {
             (Speech::Consumer, _) => self.consumer_beat(number),
@@ -139,7 +138,7 @@ impl World {
         self.ask(number, Request::SyncGroup(request));
     }
 
-    /// Assigns partitions as a leader: an equal share to each member, but none that another still
+    /// Computes the leader's assignment: an equal share for each member, excluding partitions that another member still
     /// owns.
     fn assign(&self, joined: &JoinGroupResponse) -> Vec<(MemberId, Bytes)> {
         let had: BTreeMap<u32, &MemberId> = joined
@@ -186,7 +185,7 @@ impl World {
                 None => {
                     client.member = joined.member.clone();
                     client.epoch = joined.generation.map(Generation::to_wire);
-                    // It was told not to assign, so it must check whether there are new partitions.
+                    // A leader that skipped the assignment must check for new partitions.
                     client.stale = joined.skip_assignment;
                     self.sync(number, &joined);
                 }
@@ -240,7 +239,7 @@ impl World {
                     client.member = MemberId::default();
                 }
             }
-            // Another process has this static id, or the session of the previous one has not ended.
+            // Another process has this instance id, or the previous process's session has not expired yet.
             GroupError::UnreleasedInstanceId | GroupError::FencedInstanceId => self.stop(number),
             GroupError::GroupIdNotFound if consumes => {
                 let upgrades = [MigrationPolicy::Upgrade, MigrationPolicy::Bidirectional];
@@ -253,7 +252,7 @@ impl World {
                 self.seen.classics_refused += 1;
                 self.stop(number);
             }
-            other => panic!("{other:?} for {:?}", self.clients[number]),
+            other => panic!("unexpected error {other:?} for {:?}", self.clients[number]),
         }
     }
 
@@ -264,7 +263,7 @@ impl World {
         client.waits = None;
     }
 
-    /// Stops a client cleanly; a static classic member sends no request for it.
+    /// Shuts a client down cleanly. A static classic member does not send LeaveGroup.
     pub(super) fn leave(&mut self, number: usize) {
         self.stop(number);
         let client = self.clients[number].clone();

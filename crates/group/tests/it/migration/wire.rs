@@ -5,7 +5,7 @@ use ottla_codec::Reader;
 
 use super::{Owned, TOPIC};
 
-/// The subscription of a member with the partitions that it owns, in version 1.
+/// Encodes a version 1 subscription with the member's owned partitions.
 pub(super) fn subscription(owned: &Owned) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(1);

@@ -1,4 +1,4 @@
-//! The resources and ACLs that the options of `kafka-acls` name.
+//! Builds the resource patterns and ACL entries that the `kafka-acls` options select.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use ottla_auth::{
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::joptsimple::Options;
 
-/// Resources that an ACL is for, or that a filter finds.
+/// The resource pattern of an ACL or of an ACL filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
     pub(super) kind: ResourceType,
@@ -44,7 +44,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Who may or must not do what.
+/// An access control entry: allows or denies an operation to a principal on a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
     pub(super) principal: Principal,
@@ -63,10 +63,10 @@ impl fmt::Display for Entry {
 
 pub(super) type Entries = BTreeSet<Entry>;
 
-/// ACLs by the resources that they are for. Without entries all are meant.
+/// ACL entries by resource pattern. An empty set means all entries of that pattern.
 pub(super) type Wanted = BTreeMap<Pattern, Entries>;
 
-/// An ACL as its two parts.
+/// Splits an ACL into its resource pattern and its entry.
 pub(super) fn parts(acl: Acl) -> (Pattern, Entry) {
     let filter = PatternFilter::Type(acl.pattern_type);
     let pattern = Pattern { kind: acl.resource_type, name: acl.resource_name, filter };
@@ -74,7 +74,7 @@ pub(super) fn parts(acl: Acl) -> (Pattern, Entry) {
     (pattern, Entry { principal, host, operation, permission })
 }
 
-/// Kafka's name of a filter.
+/// Kafka's name for a pattern type filter.
 pub(super) fn filter_name(filter: PatternFilter) -> &'static str {
     match filter {
         PatternFilter::Any => "ANY",
@@ -95,7 +95,7 @@ pub(super) fn pattern_filter(options: &Options) -> ToolResult<PatternFilter> {
     Ok(named.next().ok_or_else(unknown)?)
 }
 
-/// The resources that the options name.
+/// The resource patterns that the options select.
 pub(super) fn patterns(options: &Options) -> ToolResult<BTreeSet<Pattern>> {
     let filter = pattern_filter(options)?;
     let named = [
@@ -125,7 +125,7 @@ fn cluster() -> Pattern {
     Pattern { kind: ResourceType::Cluster, name: CLUSTER_NAME.to_owned(), filter }
 }
 
-/// The principals that an option names.
+/// Parses the principals given with `option`.
 pub(super) fn principals(options: &Options, option: &str) -> ToolResult<BTreeSet<Principal>> {
     let parse = |text: &str| {
         let text = text.trim();
@@ -222,7 +222,7 @@ fn entries(options: &Options, operations: &[Operation]) -> ToolResult<Entries> {
     Ok(entries)
 }
 
-/// What can be done with resources of a type.
+/// The operations that a resource type supports.
 fn supported(kind: ResourceType) -> &'static [Operation] {
     use Operation::{
         Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,

@@ -23,7 +23,7 @@ const IP_QUOTAS: [&str; 1] = ["connection_creation_rate"];
 const ITERATIONS: u32 = 4096;
 const SALT_LEN: usize = 32;
 
-/// Changes configs, and reports it.
+/// Alters the configs and prints a confirmation.
 pub(super) async fn run(admin: &Admin, options: &Options, entities: &Entities) -> ToolResult<()> {
     let changes = Changes { add: to_add(options)?, delete: to_delete(options) };
     let kind = entities.kind();
@@ -59,7 +59,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// Keys that match, of added and deleted configs.
+    /// The added and deleted keys that match the predicate.
     fn keys(&self, is: impl Fn(&str) -> bool) -> Vec<&str> {
         let all = self.add.iter().map(|(key, _)| key.as_str());
         all.chain(self.delete.iter().map(String::as_str)).filter(|key| is(key)).collect()
@@ -143,7 +143,7 @@ fn pairs(text: &str) -> ToolResult<Vec<(String, String)>> {
     parts.iter().map(pair).collect()
 }
 
-/// Splits a text at separators outside of brackets.
+/// Splits a string at separators outside brackets.
 fn split(text: &str, separator: char) -> Vec<&str> {
     let outside = |behind: &str| match behind.split_once(']') {
         Some((before, _)) => before.contains('['),
@@ -237,7 +237,7 @@ async fn users_and_clients(
     set_credentials(admin, user, changes).await
 }
 
-/// Whether clients and users have such configs.
+/// Checks that the keys are valid for the user or client entity.
 fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     let of_clients = entities.kind() == "clients" || entities.types.len() == 2;
     let (what, whose) = match of_clients {
@@ -249,7 +249,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     let mut set = "Set";
     if of_clients {
         unknown = joined(unknown, &mechanisms);
-        // In Scala the keys of a map print as `Set`, joined sets with the name of their class.
+        // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
         set = if unknown.len() > 4 { "HashSet" } else { set };
     }
     let unexpected = |done: &str, list: &str, names: &[String]| {
@@ -287,7 +287,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     Ok(())
 }
 
-/// The SCRAM mechanisms among these keys, and the keys that are neither mechanisms nor quotas.
+/// Drops the quota keys and partitions the rest into SCRAM mechanisms and unknown keys.
 fn apart(keys: Vec<String>) -> (Vec<String>, Vec<String>) {
     let others = keys.into_iter().filter(|key| !CLIENT_QUOTAS.contains(&key.as_str()));
     others.partition(|key| mechanism_of(key).is_some())
@@ -315,7 +315,7 @@ async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolRe
     admin.alter_scram_credentials(user, &alterations).await.map_err(EarlyExit::of_future)
 }
 
-/// Parses `iterations=8192,password=..`, where the first part is optional. Errors do not quote the text, since it may
+/// Parses `iterations=8192,password=..`, where the first part is optional. Errors do not quote the input, since it may
 /// contain a password.
 fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &str)> {
     let read = || {

@@ -14,7 +14,7 @@ use crate::java::{double, hash, hash_order, hash_order_by, scala_order};
 use crate::missing_topics::hint_missing;
 use crate::output::print_line;
 
-/// Shows configs.
+/// Prints the configs of the selected entities.
 pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolResult<()> {
     let kind = entities.kind();
     if let Some(resource) = resource_type(kind) {
@@ -125,7 +125,7 @@ async fn subscriptions(admin: &Admin) -> ToolResult<Vec<String>> {
     Ok(listed.into_iter().map(|resource| resource.name).collect())
 }
 
-/// Groups that have configs; none if the cluster does not support the request or does not allow it.
+/// The groups that have dynamic configs; `None` if the request is unsupported or denied.
 async fn configured_groups(admin: &Admin) -> ToolResult<Option<Vec<String>>> {
     match admin.list_config_resources(ResourceType::Group).await {
         Ok(listed) => Ok(Some(listed.into_iter().map(|resource| resource.name).collect())),
@@ -176,7 +176,7 @@ fn check_topic(name: &str) -> ToolResult<()> {
     checked.map_err(|why| EarlyExit::kafka(ErrorCode::InvalidTopicException, why.message(name)))
 }
 
-/// Configs of a resource, by name; without `all` only its dynamic ones.
+/// A resource's configs, sorted by name; only the dynamic ones unless `all` is set.
 pub(super) async fn configs(
     admin: &Admin,
     kind: &str,
@@ -206,7 +206,7 @@ pub(super) async fn configs(
     Ok(found)
 }
 
-/// Quotas of the entity, in the order of a Java map.
+/// The entity's quotas, in Java `HashMap` order.
 pub(super) async fn quotas(admin: &Admin, entities: &Entities) -> ToolResult<Vec<ClientQuotas>> {
     let filter = entities.quota_filter()?;
     let found = admin.describe_client_quotas(&filter, true).await;

@@ -1,7 +1,7 @@
-//! Formatters of `kafka-console-consumer`: which parts of a record are printed, and how.
+//! The formatters of `kafka-console-consumer`: which parts of a record are printed, and how.
 //!
-//! Not here: the formatters of Kafka's own topics, and deserializers of other classes than Kafka's
-//! plain ones; they are refused.
+//! Formatters for Kafka's internal topics, and deserializers other than Kafka's basic ones, are not supported and are
+//! rejected.
 
 use ottla_client::ConsumedRecord;
 use ottla_record::TimestampType;
@@ -9,7 +9,7 @@ use ottla_record::TimestampType;
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// How records are printed.
+/// Formats records for output.
 #[derive(Debug)]
 pub(in crate::tools) struct Formatter {
     silent: bool,
@@ -28,7 +28,7 @@ pub(in crate::tools) struct Formatter {
     types: [Type; 3],
 }
 
-/// Deserializer of a part of a record.
+/// The deserializer for a key, value or header value.
 #[derive(Clone, Copy, Debug)]
 enum Type {
     Bytes,
@@ -41,7 +41,7 @@ const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
 const DESERIALIZERS: &str = "org.apache.kafka.common.serialization.";
 
 impl Formatter {
-    /// Creates the formatter for a Java class name, with its settings.
+    /// Creates the formatter for a Java class name, configured by `properties`.
     pub(super) fn new(class: &str, properties: &Properties) -> ToolResult<Self> {
         let missing = || EarlyExit::Usage(class.to_owned());
         let silent = match class.strip_prefix(PACKAGE).ok_or_else(missing)? {

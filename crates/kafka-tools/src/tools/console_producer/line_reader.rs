@@ -1,6 +1,6 @@
-//! The reader of `kafka-console-producer`: lines of stdin, and records of lines.
+//! The input reader of `kafka-console-producer`: reads lines from stdin and parses them into records.
 //!
-//! Readers of other classes are not supported: a plug-in would need a JVM.
+//! Other reader classes are not supported: a plug-in would need a JVM.
 
 use std::io::BufRead;
 
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// How a line is split into key, headers and value.
+/// Splits lines into headers, key and value.
 #[derive(Debug)]
 pub(super) struct LineReader {
     key: Option<String>,
@@ -25,7 +25,7 @@ pub(super) struct LineReader {
 }
 
 impl LineReader {
-    /// Reads the settings of a reader.
+    /// Creates a reader from its properties.
     pub(super) fn new(properties: &Properties) -> ToolResult<Self> {
         let text = |key: &str, default: &str| properties.get(key).unwrap_or(default).to_owned();
         let key = text("key.separator", "\t");
@@ -96,7 +96,7 @@ impl LineReader {
 
     fn split(&self, headers: &str) -> ToolResult<Vec<(Bytes, Option<Bytes>)>> {
         let mut pairs: Vec<&str> = self.headers_separator.split(headers).collect();
-        // Like Java's `split`: empty strings at the end are dropped, but an empty text gives one empty string.
+        // Like Java's `split`: trailing empty strings are dropped, but empty input yields one empty string.
         while 1 < pairs.len() && pairs.last() == Some(&"") {
             pairs.pop();
         }
@@ -127,7 +127,7 @@ fn kafka(message: String) -> EarlyExit {
     EarlyExit::Exception { class: "org.apache.kafka.common.KafkaException".to_owned(), message }
 }
 
-/// Lines of stdin, read by a separate thread; line ends are those of Java's `BufferedReader`.
+/// Reads stdin line by line on a separate thread. Line terminators are the same as for Java's `BufferedReader`.
 pub(super) fn stdin_lines(prompt: bool) -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1024);
     std::thread::spawn(move || {

@@ -13,7 +13,7 @@ use crate::output::{print_bytes, print_error, print_line};
 /// Placeholder for missing values.
 const MISSING: &str = "-";
 
-/// Shows the chosen groups.
+/// Describes the selected groups.
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     let verbose = options.has("verbose");
     let mut groups = BTreeMap::new();
@@ -39,7 +39,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// Prints notes on a group's state; returns whether there are rows to print.
+/// Prints a notice if the group is dead, empty or rebalancing; returns whether there are rows to print.
 fn announce(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {
@@ -53,7 +53,7 @@ fn announce(group: &GroupDescription, rows: usize) -> bool {
     group.state != "Dead" && 0 < rows
 }
 
-/// One partition of a group.
+/// One row of the offsets table: a partition consumed by the group.
 struct Row {
     topic: String,
     partition: PartitionIndex,
@@ -62,7 +62,7 @@ struct Row {
     owner: [String; 3],
 }
 
-/// Partitions by member, those of the member with most partitions first, then unassigned ones.
+/// Builds the rows, grouped by member: members with the most partitions first, unassigned partitions last.
 async fn rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<Row>> {
     let committed = admin.group_offsets(&group.id).await.map_err(of_runtime)?;
     let of = |member: &GroupMember| -> Partitions {
@@ -96,7 +96,7 @@ async fn rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<Row>> {
     Ok(rows)
 }
 
-/// End offsets of partitions; none for partitions without a leader.
+/// Looks up each partition's offset for `spec`; `None` for a partition without a leader.
 pub(in crate::tools) async fn ends(
     admin: &Admin,
     partitions: &Partitions,
@@ -221,7 +221,7 @@ fn members(group: &GroupDescription, verbose: bool) {
     }
 }
 
-/// Columns of the table of members, with their widths.
+/// The layout of the members table.
 struct Columns {
     verbose: bool,
     static_members: bool,
@@ -231,7 +231,7 @@ struct Columns {
 
 impl Columns {
     fn of(group: &GroupDescription, announced: bool, verbose: bool) -> Self {
-        // Without `announced` only the header is printed.
+        // If `announced` is false, only the header is printed.
         let members = || group.members.iter().filter(|_| announced);
         let speaks = |own: bool| {
             let is =

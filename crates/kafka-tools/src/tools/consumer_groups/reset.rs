@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of groups without members.
+//! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of inactive groups.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::java_time::{millis_of_date, millis_of_duration, now};
 use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
 
-/// New offsets of one group.
+/// The new offsets for one group.
 pub(in crate::tools) type Plan = BTreeMap<(String, PartitionIndex), Offset>;
 
 /// Plans the new offsets, commits them with `--execute`, and prints them.
@@ -77,7 +77,7 @@ async fn scope(admin: &Admin, options: &Options, group: &str) -> ToolResult<Part
     named(admin, options.all("topic")).await
 }
 
-/// The partitions of topics, or of `topic:0,1`.
+/// Expands `--topic` arguments to partitions. Each is a topic name, or `topic:0,1`.
 pub(in crate::tools) async fn named(admin: &Admin, topics: Vec<&str>) -> ToolResult<Partitions> {
     let mut partitions = Vec::new();
     let (some, whole): (Vec<&str>, Vec<&str>) =
@@ -92,7 +92,7 @@ pub(in crate::tools) async fn named(admin: &Admin, topics: Vec<&str>) -> ToolRes
     Ok(partitions)
 }
 
-/// The partitions that `topic:0,1` names.
+/// Parses a `topic:0,1` argument.
 pub(super) fn partitions_of(argument: &str) -> ToolResult<Partitions> {
     let parts: Vec<&str> = argument.trim_end_matches(':').split(':').collect();
     let [topic, list] = parts[..] else {
@@ -173,7 +173,7 @@ pub(in crate::tools) async fn plan(
     }
 }
 
-/// In the order in which Kafka's tool looks for them.
+/// The reset scenarios, in the order in which Kafka's tool checks them.
 const ORDER: [&str; 7] = [
     "to-offset",
     "to-earliest",
@@ -184,7 +184,8 @@ const ORDER: [&str; 7] = [
     "to-current",
 ];
 
-/// Reads the offsets of a file. After an invalid file the exit code is 1; Kafka's tool ends with 0 after every error.
+/// Loads the reset plans from a CSV file. An invalid file exits with code 1, whereas Kafka's tool exits with 0 after
+/// any error.
 pub(in crate::tools) async fn saved(
     admin: &Admin,
     path: &str,
@@ -221,7 +222,7 @@ pub(in crate::tools) async fn of_file(
     within(admin, wanted.collect()).await
 }
 
-/// Refuses partitions that do not exist or have no leader.
+/// Rejects partitions that do not exist or have no leader.
 pub(in crate::tools) async fn there(admin: &Admin, partitions: &Partitions) -> ToolResult<()> {
     let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
     for (topic, index) in partitions {
@@ -248,7 +249,7 @@ fn found(offsets: BTreeMap<(String, PartitionIndex), Option<Offset>>) -> Plan {
     offsets.into_iter().filter_map(|(key, offset)| Some((key, offset?))).collect()
 }
 
-/// The requested offsets, limited to the range of the log.
+/// Clamps the requested offsets to the range between the log start and log end offsets.
 async fn within(
     admin: &Admin,
     wanted: BTreeMap<(String, PartitionIndex), i64>,
@@ -263,7 +264,7 @@ async fn within(
     Ok(bounded.collect())
 }
 
-/// Offsets of the first records at or after a time.
+/// The offset of the first record at or after a timestamp, or the latest offset if there is none.
 async fn since(admin: &Admin, partitions: &Partitions, millis: i64) -> ToolResult<Plan> {
     let spec = OffsetSpec::At(Timestamp(millis));
     let mut plan = Plan::new();
@@ -285,7 +286,7 @@ async fn since(admin: &Admin, partitions: &Partitions, millis: i64) -> ToolResul
     Ok(plan)
 }
 
-/// Sorts partitions in the order of a Java `HashMap`.
+/// Sorts partitions into Java `HashMap` order.
 pub(in crate::tools) fn partition_order<T>(
     items: &mut [T],
     key: impl Fn(&T) -> &(String, PartitionIndex),
@@ -332,7 +333,7 @@ pub(in crate::tools) fn export(plans: &[(String, Plan)], single: bool) {
     print_line(&text);
 }
 
-/// A cell of CSV.
+/// Quotes a CSV cell if necessary.
 fn quoted(cell: &str) -> String {
     if cell.contains(['"', ',', '\n', '\r']) {
         return format!("\"{}\"", cell.replace('"', "\"\""));

@@ -1,7 +1,7 @@
-//! Batches and records as `kafka-dump-log` shows them, with its decoders.
+//! Formats batches and records for `kafka-dump-log`, and implements its decoders.
 //!
-//! Batches are read and checked by the code of `ottla log dump`; records of coordinators and metadata are decoded by
-//! [`Table`].
+//! Batches are parsed and validated by the same code as in `ottla log dump`; coordinator and metadata records are
+//! decoded through [`Table`].
 
 use std::fmt::Write;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught};
 use crate::joptsimple::Options;
 use crate::output::{print_bytes, print_line};
 
-/// How records are decoded.
+/// What to print, and how to decode records.
 #[derive(Debug)]
 pub(super) struct DumpOptions {
     records: bool,
@@ -34,7 +34,7 @@ enum Parser {
         key: Decoder,
         value: Decoder,
     },
-    /// As records of a coordinator, whose messages are in this table.
+    /// Decodes coordinator records with the schemas in this table.
     Coordinator(&'static Table),
     Metadata,
 }
@@ -48,7 +48,7 @@ enum Decoder {
 }
 
 impl DumpOptions {
-    /// The settings of the options.
+    /// Reads the dump options from the command line.
     pub(super) fn of(options: &Options) -> ToolResult<Self> {
         let decoders = ["key-decoder-class", "value-decoder-class"];
         let special = [
@@ -106,7 +106,7 @@ impl Decoder {
             Self::Integer => {
                 i32::from_be_bytes(*bytes.first_chunk().ok_or_else(short)?).to_string()
             }
-            // Java prints the type and hash of an array, not its contents.
+            // Java prints an array's type and identity hash, not its contents.
             Self::Bytes => "[B@0".to_owned(),
         })
     }
@@ -117,10 +117,10 @@ static CONTROL_RECORDS: Table = Table::new(ottla_record::SCHEMA);
 static GROUP_RECORDS: Table = Table::new(ottla_group::SCHEMA);
 static TRANSACTION_RECORDS: Table = Table::new(ottla_txn::SCHEMA);
 static SHARE_RECORDS: Table = Table::new(ottla_share::SCHEMA);
-/// Subscriptions and assignments of consumers, which are inside the records of groups.
+/// Schemas of the consumer subscriptions and assignments embedded in group records.
 static CONSUMER_DATA: Table = Table::new(ottla_protocol::DATA_SCHEMA);
 
-/// Prints a log or a metadata snapshot, and notes gaps between offsets.
+/// Prints a log segment or a metadata snapshot, and collects offset gaps in `gaps`.
 pub(super) fn dump(
     path: &Path,
     options: &DumpOptions,
@@ -174,14 +174,14 @@ pub(super) fn dump(
     Ok(())
 }
 
-/// Minimum size of a batch for Kafka's tool.
+/// The minimum batch size that Kafka's tool accepts.
 const RECORD_OVERHEAD: i32 = 14;
 
 struct Shown<'a> {
     options: &'a DumpOptions,
     last: i64,
     gaps: Vec<String>,
-    /// End position of the batches that could be read.
+    /// The end position of the last batch that could be parsed.
     valid: usize,
     ended: ToolResult<()>,
 }
@@ -388,7 +388,7 @@ fn constant(name: &str) -> String {
     text
 }
 
-/// Key and value of a coordinator's record; `None` if its type is unknown.
+/// Decodes the key and value of a coordinator record; `None` if its type is unknown.
 fn coordinator(
     records: &Table,
     key: Bytes,
@@ -418,7 +418,7 @@ fn coordinator(
     Ok(Some((key, json!({"version": version.to_string(), "data": data}).to_string())))
 }
 
-/// Replaces the bytes of a consumer's subscription or assignment by their decoded form, if they can be decoded.
+/// Replaces the bytes of a consumer's subscription or assignment with their decoded form, if they are valid.
 fn embedded(member: &mut Value, field: &str, name: &str) {
     use base64::Engine;
     let Some(there) = member.get_mut(field) else { return };

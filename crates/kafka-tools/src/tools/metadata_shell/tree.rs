@@ -1,4 +1,5 @@
-//! The image of a cluster with the paths and texts of Kafka's shell. Unlike that, it shows no password and no key.
+//! Builds the tree for a metadata image, with the paths and contents of Kafka's shell. Unlike Kafka's shell, it redacts
+//! passwords and keys.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The lines of `kafka-producer-perf-test`.
+//! The progress reports and summary of `kafka-producer-perf-test`.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +7,9 @@ use ottla_client::Receipt;
 use crate::latencies::Latencies;
 use crate::output::{print_error, print_line};
 
-/// What is known of a record when it is sent; it fits into the record's tag.
+/// Send-time information about a record, packed into the record's 64-bit tag.
 pub(super) struct Sent {
-    /// Since the start; there is room for 99 days.
+    /// The send time since the start of the test; the tag can hold up to 99 days.
     pub(super) millis: u64,
     pub(super) bytes: u64,
     pub(super) is_steady: bool,
@@ -17,7 +17,7 @@ pub(super) struct Sent {
 
 pub(super) struct Report {
     begun: Instant,
-    /// In milliseconds.
+    /// The reporting interval in milliseconds.
     interval: u64,
     window: Span,
     total: Span,

@@ -1,4 +1,4 @@
-//! The keys and values of `kafka-producer-perf-test`.
+//! Generates the record keys and values for `kafka-producer-perf-test`.
 
 use fastrand::Rng;
 use regex::Regex;
@@ -11,13 +11,13 @@ use crate::output::print_line;
 pub(super) struct Source {
     random: Rng,
     values: Values,
-    /// How many there are, and whether they come by chance.
+    /// The number of distinct keys, and whether they are picked at random.
     keys: Option<(u64, bool)>,
     key: String,
 }
 
 enum Values {
-    /// Pieces of so many bytes out of random letters, one after the other; `at` is where the next begins.
+    /// Consecutive slices of length `bytes` from a pool of random letters; `at` is the current position in the pool.
     Letters {
         pool: Vec<u8>,
         bytes: usize,
@@ -27,7 +27,8 @@ enum Values {
     Numbers(String),
 }
 
-/// No batch of a usual size has a piece twice, so they compress as new random letters do.
+/// Large enough that no batch of typical size contains the same slice twice, so values compress like freshly generated
+/// random letters.
 const POOL_BYTES: usize = 4 << 20;
 
 impl Source {

@@ -1,4 +1,4 @@
-//! Replicas, and the log directories that they are in or move to.
+//! Looks up replicas' log directories, and moves replicas between log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::output::print_line;
 /// Interval between attempts to move replicas that do not exist yet.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The current directory of a replica, and the target of its move.
+/// A replica's current log directory, and the directory it is moving to.
 #[derive(Clone, Debug, Default)]
 struct Place {
     current: Option<String>,
@@ -43,7 +43,7 @@ async fn places(
     Ok(places)
 }
 
-/// The directories of those of these replicas that exist.
+/// The current log directory of each of these replicas that exists.
 pub(super) async fn current(
     admin: &Admin,
     replicas: &BTreeSet<Replica>,
@@ -52,7 +52,7 @@ pub(super) async fn current(
     Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
 }
 
-/// Prints the state of the moves to these directories; returns whether one is ongoing.
+/// Prints the status of the moves to these directories; returns whether any is in progress.
 pub(super) async fn verify(admin: &Admin, targets: &BTreeMap<Replica, String>) -> ToolResult<bool> {
     let places = places(admin, &targets.keys().cloned().collect()).await?;
     let mut moving = false;
@@ -90,7 +90,7 @@ fn state(replica: &Replica, target: &str, place: &Place) -> String {
     }
 }
 
-/// Source directories of those of these replicas that are moving to another directory.
+/// The source directory of each of these replicas that is being moved to another directory.
 pub(super) async fn moving(
     admin: &Admin,
     targets: &BTreeMap<Replica, String>,
@@ -102,7 +102,7 @@ pub(super) async fn moving(
     Ok(under_way.collect())
 }
 
-/// Starts moves into directories. Waits for replicas that the broker does not have yet.
+/// Starts the log directory moves. Retries until the timeout for replicas that the broker does not host yet.
 pub(super) async fn begin(
     admin: &Admin,
     mut targets: BTreeMap<Replica, String>,
@@ -134,7 +134,7 @@ pub(super) async fn begin(
     }
 }
 
-/// The replicas whose move has started.
+/// Sends the AlterReplicaLogDirs requests, and returns the replicas whose move has started.
 async fn ask(admin: &Admin, targets: &BTreeMap<Replica, String>) -> ToolResult<Vec<Replica>> {
     let mut begun = Vec::new();
     let brokers: BTreeSet<i32> = targets.keys().map(|replica| replica.broker).collect();

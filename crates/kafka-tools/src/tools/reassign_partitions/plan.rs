@@ -1,4 +1,4 @@
-//! The files of `kafka-reassign-partitions`: brokers and log directories of partitions.
+//! The JSON files of `kafka-reassign-partitions`, which list the replicas and log directories of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,17 +28,17 @@ impl fmt::Display for Replica {
     }
 }
 
-/// The contents of a file.
+/// The contents of a reassignment file.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Brokers of each partition, in the file's order.
+    /// The target replicas of each partition, in file order.
     pub(super) partitions: Vec<(TopicPartition, Vec<i32>)>,
-    /// Log directories that the file names.
+    /// The target log directories, except those given as `any`.
     pub(super) dirs: BTreeMap<Replica, String>,
 }
 
 impl Plan {
-    /// Reads a file.
+    /// Reads a reassignment file.
     pub(super) fn load(path: &str) -> ToolResult<Self> {
         Self::parse(&read(path)?)
     }
@@ -89,13 +89,13 @@ impl Plan {
         Err(failed(format!("Partition replica lists may not contain duplicate entries: {list}")))
     }
 
-    /// The topics, each once.
+    /// The distinct topics in the plan.
     pub(super) fn topics(&self) -> BTreeSet<&str> {
         self.partitions.iter().map(|(of, _)| of.topic.as_str()).collect()
     }
 }
 
-/// The topics of a file for `--generate`.
+/// Reads the topics from the `--topics-to-move-json-file` of `--generate`.
 pub(super) fn topics(path: &str) -> ToolResult<Vec<String>> {
     let document = read(path)?;
     let value = &document.value;
@@ -122,7 +122,7 @@ fn read(path: &str) -> ToolResult<Document> {
     })
 }
 
-/// One element: a partition, its brokers, and a directory on each.
+/// Parses one element of `partitions`: the partition, its replicas, and a log directory for each replica.
 fn assignment(one: &Value) -> ToolResult<(TopicPartition, Vec<i32>, Vec<String>)> {
     let of = partition(one)?;
     let replicas: Vec<i32> =
@@ -147,13 +147,13 @@ pub(super) fn twice<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> BTreeSet<
     items.filter(|item| !seen.insert(*item)).collect()
 }
 
-/// A list in Java's format.
+/// Formats ids like Java's `List.toString`.
 pub(super) fn shown(ids: &[i32]) -> String {
     let words: Vec<String> = ids.iter().map(i32::to_string).collect();
     format!("[{}]", words.join(", "))
 }
 
-/// Formats a file with these replicas and their known directories.
+/// Formats these replicas and their known log directories as a reassignment file.
 pub(super) fn format(
     partitions: &BTreeMap<TopicPartition, Vec<i32>>,
     dirs: &BTreeMap<Replica, String>,

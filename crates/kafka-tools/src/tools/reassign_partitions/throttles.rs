@@ -1,4 +1,4 @@
-//! Replication throttles of moves: set at the start, and removed at the end.
+//! Replication throttles for reassignments: set when they start, and removed when they end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::{hash_order, hash_order_by};
 use crate::output::print_line;
 
-/// Limits replication between brokers to this many bytes in a second.
+/// Throttles inter-broker replication to `rate` bytes per second.
 pub(super) async fn limit_brokers(
     admin: &Admin,
     plan: &Plan,
@@ -25,7 +25,7 @@ pub(super) async fn limit_brokers(
     Ok(())
 }
 
-/// Limits moves between the directories of a broker to this many bytes in a second.
+/// Throttles moves between a broker's log directories to `rate` bytes per second.
 pub(super) async fn limit_directories(admin: &Admin, plan: &Plan, rate: i64) -> ToolResult<()> {
     let brokers: BTreeSet<i32> = plan.dirs.keys().map(|replica| replica.broker).collect();
     throttle::limit_directories(admin, brokers, rate).await.map_err(EarlyExit::of_future)?;
@@ -33,7 +33,7 @@ pub(super) async fn limit_directories(admin: &Admin, plan: &Plan, rate: i64) -> 
     Ok(())
 }
 
-/// Removes all limits that may have been set for the plan.
+/// Removes all throttles that may have been set for the plan.
 pub(super) async fn clear(admin: &Admin, plan: &Plan) -> ToolResult<()> {
     let live = admin.describe_cluster().await.map_err(EarlyExit::of_future)?.brokers;
     let live = live.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire());

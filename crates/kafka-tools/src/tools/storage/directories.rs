@@ -1,6 +1,6 @@
-//! Finds formatted log directories and problems with them, for `kafka-storage`.
+//! Inspects log directories for `kafka-storage`: which are formatted, and what problems they have.
 //!
-//! Files are only read, without taking the lock, so this also works while a node runs.
+//! Files are only read, without taking the directory lock, so this also works while a node is running.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,14 +14,14 @@ use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::hash_order;
 use crate::output::print_line;
 
-/// The directories of a node, sorted.
+/// The node's log and metadata directories, sorted.
 pub(super) fn of(config: &BrokerConfig) -> Vec<String> {
     let mut all: BTreeSet<String> = config.dirs.log_dirs.iter().cloned().collect();
     all.insert(config.dirs.metadata_log_dir.clone());
     all.into_iter().collect()
 }
 
-/// A `meta.properties`.
+/// The contents of a `meta.properties` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Meta {
     version: i32,
@@ -61,7 +61,7 @@ impl Meta {
         Ok(Self { version, cluster_id, node_id, directory_id })
     }
 
-    /// Reads the file of a directory; `None` if the directory is not formatted.
+    /// Reads a directory's `meta.properties`; `None` if the directory is not formatted.
     fn of(directory: &str) -> Result<Option<Self>, String> {
         match fs::read_to_string(file(directory)) {
             Ok(text) => Self::parse(&text).map(Some),
@@ -70,7 +70,7 @@ impl Meta {
         }
     }
 
-    /// In the format of a sorted Java map.
+    /// Formats the properties like a Java `TreeMap`.
     fn shown(&self) -> String {
         let node = if self.version == 0 { "broker.id" } else { "node.id" };
         let mut parts = vec![("version", self.version.to_string())];
@@ -87,7 +87,7 @@ fn file(directory: &str) -> String {
     format!("{}/meta.properties", directory.trim_end_matches('/'))
 }
 
-/// What `kafka-storage info` prints.
+/// Prints the output of `kafka-storage info`.
 pub(super) fn info(directories: &[String]) -> ToolResult<()> {
     let mut found = Vec::new();
     let mut problems = Vec::new();
@@ -143,12 +143,12 @@ pub(super) fn info(directories: &[String]) -> ToolResult<()> {
 /// A formatted directory.
 #[derive(Clone, Debug)]
 pub(super) struct Formatted {
-    /// The directory.
+    /// The directory's path.
     pub path: String,
     meta: Meta,
 }
 
-/// The directories for `kafka-storage format`; each list is in the order of a Java map.
+/// The directories for `kafka-storage format`, by state. Each list is in Java `HashMap` order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found {
     /// Directories that are formatted.
@@ -160,7 +160,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Reads the state of directories.
+    /// Reads and classifies the directories.
     pub(super) fn look(directories: &[String]) -> Self {
         let mut found = Self::default();
         for path in directories.iter().cloned() {

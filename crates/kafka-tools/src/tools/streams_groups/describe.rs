@@ -10,7 +10,7 @@ use crate::tools::consumer_groups::describe::ends;
 use crate::tools::consumer_groups::{Partitions, error, of_runtime, reset};
 use crate::tools::group_kinds::{padded, shown, widest};
 
-/// As in Kafka's tool, a group without members has only a state to show.
+/// Prints the selected view of a group. As in Kafka's tool, only `--state` prints anything for a group without members.
 pub(super) async fn show(admin: &Admin, group: &StreamsGroup, options: &Options) -> ToolResult<()> {
     let verbose = options.has("verbose");
     match options.any_of(&["members", "state"]) {

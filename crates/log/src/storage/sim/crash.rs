@@ -1,13 +1,13 @@
-//! The state of the disk after a power cut.
+//! Computes the state of the simulated disk after a power failure.
 
 use std::collections::HashMap;
 
 use super::Random;
 use super::disk::{Change, DirNode, Disk, FileNode, Names, Node, NodeId, ROOT};
 
-/// Which unsynced names and bytes survive.
+/// Which unsynced directory entries and bytes survive a crash.
 ///
-/// The numbers are seeds: equal ones give equal disks.
+/// The numbers are random seeds: the same seed gives the same disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrashMode {
@@ -15,24 +15,22 @@ pub enum CrashMode {
     Nothing,
     /// Everything, as when only the process was killed.
     Everything,
-    /// For each file its first writes, up to a random one that may be incomplete; for each
-    /// directory its first changes, up to a random one.
+    /// A random prefix of each file's writes, the last of which may be torn, and a random prefix of each directory's
+    /// changes.
     Prefix(u64),
-    /// For each file a random subset of its writes, with zeros in the gaps; for each directory its
-    /// first changes, up to a random one.
+    /// A random subset of each file's writes, with zeros in the gaps, and a random prefix of each directory's changes.
     Subset(u64),
-    /// Writes are split into blocks of this size. Each block has its state at a random time since
-    /// the last sync, and so has the length of the file. Of the changes to a directory a random
-    /// subset survives.
+    /// Writes are split into blocks of this size. Each block, and the file length, is taken from a random point in time
+    /// since the last sync. A random subset of each directory's changes survives.
     Blocks {
-        /// Seed.
+        /// The random seed.
         seed: u64,
-        /// Bytes of a block; disks have 512 or 4,096.
+        /// The block size in bytes; real disks use 512 or 4,096.
         size: usize,
     },
-    /// All names but no bytes: created and renamed files exist without their content.
+    /// All directory changes but no bytes: created and renamed files exist without their contents.
     Names,
-    /// All bytes, but no changes of names.
+    /// All bytes, but no directory changes.
     Content,
 }
 
@@ -45,7 +43,7 @@ impl CrashMode {
     }
 }
 
-/// The disk after the power cut.
+/// Returns the disk as it is after the power failure.
 pub(super) fn crash(disk: &Disk, mode: CrashMode) -> Disk {
     let mut found = Disk { nodes: Vec::new(), ..Disk::default() };
     let mut crash = Crash { disk, mode, random: Random::new(mode.seed()), moved: HashMap::new() };
@@ -62,7 +60,7 @@ struct Crash<'a> {
 }
 
 impl Crash<'_> {
-    /// Copies a node with its content, and returns its new number.
+    /// Copies a node with its contents, and returns its new id.
     fn node(&mut self, node: NodeId, found: &mut Vec<Node>) -> NodeId {
         if let Some(known) = self.moved.get(&node) {
             return *known;
@@ -123,7 +121,7 @@ impl Crash<'_> {
         for change in file.unsynced.iter().take(kept) {
             change.apply(&mut content);
         }
-        // The next write may have reached the disk in part.
+        // The next write may be torn.
         if let Some(Change::Write(at, bytes)) = file.unsynced.get(kept) {
             let torn = self.random.below(bytes.len() + 1);
             if torn > 0 {
@@ -143,7 +141,7 @@ impl Crash<'_> {
         content
     }
 
-    /// Applies the changes once, and takes each block and the length at their random times.
+    /// Applies the changes in order, and samples each block and the length at a random point.
     fn blocks(&mut self, file: &FileNode, size: usize) -> Vec<u8> {
         let moments = file.unsynced.len() + 1;
         let mut longest = file.durable.len();

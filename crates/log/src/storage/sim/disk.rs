@@ -1,5 +1,4 @@
-//! Content of the simulated disk: directories and files, with their durable and their unsynced
-//! state.
+//! The contents of the simulated disk: directories and files, with their durable and unsynced state.
 //!
 //! Crashes and faults are in other modules.
 
@@ -10,7 +9,7 @@ use std::path::{Component, Path};
 
 use super::fault::Faults;
 
-/// Number of a file or directory; [`ROOT`] is the root directory.
+/// The id of a file or directory; [`ROOT`] is the root directory.
 pub(super) type NodeId = usize;
 
 pub(super) const ROOT: NodeId = 0;
@@ -23,14 +22,14 @@ pub(super) struct Disk {
     pub(super) nodes: Vec<Node>,
     pub(super) faults: Faults,
     pub(super) capacity: Option<usize>,
-    /// Files take whole blocks of this size, and so do directories; `None` counts bytes of files only.
+    /// Files and directories occupy whole blocks of this size; with `None`, only file bytes are counted.
     pub(super) block: Option<usize>,
     /// Number of descriptors of each open file.
     pub(super) open: BTreeMap<NodeId, usize>,
     pub(super) descriptors_max: Option<usize>,
 }
 
-/// Bytes of a directory's entry besides its name.
+/// Size of a directory entry, excluding its name.
 const ENTRY_BYTES: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -44,7 +43,7 @@ pub(super) struct DirNode {
     pub(super) names: Names,
     pub(super) durable: Names,
     pub(super) unsynced: Vec<NameChange>,
-    /// Whether a sync has failed: then later ones make nothing durable.
+    /// Whether a sync has failed, after which later syncs make nothing durable.
     pub(super) in_doubt: bool,
 }
 
@@ -61,7 +60,7 @@ pub(super) struct FileNode {
     pub(super) content: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) unsynced: Vec<Change>,
-    /// Durable content before the last sync, for bit rot that restores it.
+    /// The durable contents before the last sync, for the kind of bit rot that restores them.
     pub(super) old: Vec<u8>,
     pub(super) in_doubt: bool,
 }
@@ -81,7 +80,7 @@ impl Change {
     }
 }
 
-/// Writes at a position, after zeros if the file is shorter.
+/// Writes at a position, padding with zeros if the file is shorter.
 pub(super) fn write(content: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     let end = at + bytes.len();
     if content.len() < end {
@@ -163,7 +162,7 @@ impl Disk {
         }
     }
 
-    /// The file with this number; panics for a directory.
+    /// The file with this id; panics for a directory.
     pub(super) fn file(&mut self, node: NodeId) -> &mut FileNode {
         match &mut self.nodes[node] {
             Node::File(file) => file,
@@ -199,8 +198,8 @@ impl Disk {
         Ok(node)
     }
 
-    /// Creates a directory. Missing parents are created too, and are durable at once: tests only
-    /// need crashes that concern the last name.
+    /// Creates a directory. Missing parents are created too, and are immediately durable: tests only need crashes that
+    /// affect the last component.
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
         if let (Err(_), Some(block), Ok((parent, name))) =
             (self.find(path), self.block, split(path))
@@ -255,7 +254,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Removes the content of a directory, then the directory: a crash may come in between.
+    /// Removes a directory's contents and then the directory; a crash may happen in between.
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let names: Vec<OsString> = self.dir(path)?.names.keys().cloned().collect();
         for name in names {
@@ -270,7 +269,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Checks that a directory can grow by `bytes` of entries, and `more` bytes are free besides.
+    /// Checks that there is space for a directory to grow by `bytes` of entries, plus `extra` bytes.
     fn check_entry_fits(&mut self, dir: &Path, bytes: usize, more: usize) -> io::Result<()> {
         if self.block.is_none() {
             return Ok(());
@@ -294,7 +293,7 @@ impl Disk {
         self.capacity.map(|capacity| capacity.saturating_sub(self.used()))
     }
 
-    /// Bytes in use. With blocks, a removed file counts for as long as it is open.
+    /// Bytes in use. With a block size, a removed file occupies space for as long as it is open.
     pub(super) fn used(&self) -> usize {
         let open = self.open.keys().filter(|_| self.block.is_some());
         self.used_below(ROOT) + open.map(|node| self.own_bytes(*node)).sum::<usize>()
@@ -332,7 +331,7 @@ fn entry_bytes(dir: &DirNode) -> usize {
     ENTRY_BYTES + dir.names.keys().map(|name| name.len() + ENTRY_BYTES).sum::<usize>()
 }
 
-/// The names in a path.
+/// The normal components of a path.
 fn names_in(path: &Path) -> impl Iterator<Item = &OsStr> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name),

@@ -1,11 +1,11 @@
-//! Injected failures of calls, and the places in the source code that make calls.
+//! Fault injection for storage calls, and tracking of their call sites.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::Location;
 use std::path::Path;
 
-/// A kind of call.
+/// A kind of storage call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Operation {
@@ -39,18 +39,18 @@ pub enum Operation {
     Sync,
 }
 
-/// A call that fails.
+/// A failure to inject into a storage call.
 ///
 /// ```
 /// use ottla_log::storage::{Fault, Operation, SimStorage};
 ///
 /// let disk = SimStorage::new();
-/// // The third write to a segment takes 7 bytes and finds the disk full, and so does every later one.
+/// // The third write to a segment fails with a full disk after 7 bytes, and so does every later one.
 /// let fault = Fault::on(Operation::Write).path_ending(".log").nth(3);
 /// disk.inject(fault.from_then_on().full().after_bytes(7));
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "a fault is injected into a disk"]
+#[must_use = "a fault does nothing unless it is injected"]
 pub struct Fault {
     operation: Option<Operation>,
     ending: Option<String>,
@@ -61,27 +61,27 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Lets the next call of this kind fail once, with a device error (`EIO`).
+    /// Makes the next call of this kind fail once, with an I/O error (`EIO`).
     pub fn on(operation: Operation) -> Self {
         Self { operation: Some(operation), ..Self::any() }
     }
 
-    /// As [`Fault::on`], for the next call of any kind.
+    /// Like [`Fault::on`], for the next call of any kind.
     pub fn any() -> Self {
         Self { operation: None, ending: None, before: 0, forever: false, errno: EIO, bytes: 0 }
     }
 
-    /// Lets the `number`-th call fail instead of the next one; 1 is the next.
+    /// Makes the `number`-th call fail instead of the next one; 1 is the next.
     pub fn nth(self, number: usize) -> Self {
         Self { before: number.saturating_sub(1), ..self }
     }
 
-    /// Only affects files whose path ends like this.
+    /// Restricts the fault to paths that end with `ending`.
     pub fn path_ending(self, ending: &str) -> Self {
         Self { ending: Some(ending.to_owned()), ..self }
     }
 
-    /// Also lets all later calls fail.
+    /// Makes all later calls fail too.
     pub fn from_then_on(self) -> Self {
         Self { forever: true, ..self }
     }
@@ -96,7 +96,7 @@ impl Fault {
         Self { errno: EMFILE, ..self }
     }
 
-    /// Lets a failing write write this many bytes.
+    /// Makes a failing write fail only after this many bytes.
     pub fn after_bytes(self, bytes: usize) -> Self {
         Self { bytes, ..self }
     }
@@ -114,18 +114,18 @@ impl Operation {
     }
 }
 
-/// A line of source code that called the disk.
+/// A call site: a line of source code that called the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Site {
-    /// Path of the source file, as the compiler knows it.
+    /// The path of the source file, as reported by the compiler.
     pub file: &'static str,
-    /// Line in it, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// The call.
+    /// The kind of call.
     pub operation: Operation,
 }
 
-/// Planned faults, and counters of calls.
+/// Pending faults, and call counters.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     planned: Vec<Fault>,
@@ -137,7 +137,7 @@ pub(super) struct Faults {
     pub(super) dead: bool,
 }
 
-/// Result of a call that fails.
+/// An injected failure.
 pub(super) struct Failure {
     pub(super) error: io::Error,
     pub(super) bytes: usize,
@@ -156,7 +156,7 @@ impl Faults {
         self.sites.get_or_insert_default();
     }
 
-    /// The lines that made calls, and whether a call of theirs has failed.
+    /// The recorded call sites, and whether a call at each has failed.
     pub(super) fn sites(&self) -> BTreeMap<Site, bool> {
         self.sites.clone().unwrap_or_default()
     }
@@ -215,5 +215,5 @@ impl Faults {
 }
 
 fn no_power() -> io::Error {
-    io::Error::other("no power")
+    io::Error::other("simulated power failure")
 }

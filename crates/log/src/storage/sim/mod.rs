@@ -1,9 +1,8 @@
-//! A [`Storage`] in memory that can lose power, run full, fail and rot.
+//! An in-memory [`Storage`] that simulates power failures, full disks, I/O errors and bit rot.
 //!
-//! Changes are recorded until they are synced. [`SimStorage::crash`] returns a possible state of
-//! the disk after a power cut: what was synced, and unsynced changes as selected by [`CrashMode`].
-//! [`SimStorage::inject`] lets calls fail, and [`SimStorage::rot`] damages files. All random
-//! choices depend on a given seed.
+//! Changes are recorded until they are synced. [`SimStorage::crash`] returns a possible state of the disk after a power
+//! failure: everything that was synced, plus the unsynced changes selected by [`CrashMode`]. [`SimStorage::inject`]
+//! makes calls fail, and [`SimStorage::rot`] corrupts files. All random choices are derived from a given seed.
 
 mod crash;
 mod disk;
@@ -24,10 +23,10 @@ use disk::{Change, Disk, Node, NodeId};
 pub use fault::{Fault, Operation, Site};
 pub use rot::Rot;
 
-/// A disk in memory; clones share it.
+/// An in-memory disk, shared by its clones.
 ///
-/// Renames must stay within a directory. After a failed sync, the data that it covered never
-/// becomes durable, although later syncs succeed: Linux behaves the same way.
+/// Renames must stay within a directory. After a failed sync, the data that it covered never becomes durable, although
+/// later syncs succeed: Linux behaves the same way.
 #[derive(Clone, Debug, Default)]
 pub struct SimStorage {
     disk: Arc<Mutex<Disk>>,
@@ -52,32 +51,30 @@ impl SimStorage {
         self.guard().faults.syncs
     }
 
-    /// Number of calls so far that change the disk or make something durable; a crash may come at
-    /// any of them.
+    /// Number of calls so far that modify or sync the disk; each is a possible crash point.
     pub fn steps(&self) -> usize {
         self.guard().faults.steps
     }
 
-    /// Lets the `number`-th sync from the start fail, and every call after it: the machine loses
-    /// power there.
+    /// Simulates a power failure at the `number`-th sync from the start: that sync and every later call fail.
     pub fn lose_power_at_sync(&self, number: usize) {
         self.guard().faults.power_lost_at_sync = Some(number);
     }
 
-    /// As [`SimStorage::lose_power_at_sync`], at one of [`SimStorage::steps`]. The changes of that
-    /// step may survive, like all unsynced ones.
+    /// Like [`SimStorage::lose_power_at_sync`], at one of the [`SimStorage::steps`]. That step's changes may survive,
+    /// like any unsynced change.
     pub fn lose_power_at_step(&self, number: usize) {
         self.guard().faults.power_lost_at_step = Some(number);
     }
 
-    /// Limits the size of all files together, in bytes; `None` removes the limit. A write that does
-    /// not fit is written in part.
+    /// Limits the total size of all files, in bytes; `None` removes the limit. A write that does not fit is partly
+    /// written.
     pub fn set_capacity(&self, capacity: Option<usize>) {
         self.guard().capacity = capacity;
     }
 
-    /// Counts space as a file system does: files and directories take whole blocks, so a new or longer
-    /// name may find the disk full, and a removed file takes space while it is open.
+    /// Accounts for space like a real file system: files and directories occupy whole blocks, so a new or longer name
+    /// may fail on a full disk, and a removed file occupies space while it is open.
     pub fn set_block_size(&self, bytes: usize) {
         self.guard().block = Some(bytes.max(1));
     }
@@ -98,8 +95,8 @@ impl SimStorage {
         self.guard().open.values().sum()
     }
 
-    /// Ends the process that uses this storage: all its later calls fail. Returns the disk as the next
-    /// process finds it, with the same unsynced changes, and without limits or injected faults.
+    /// Simulates killing the process that uses this storage: all its later calls fail. Returns the disk as the next
+    /// process sees it, with the same unsynced changes, and without limits or injected faults.
     #[must_use]
     pub fn kill(&self) -> Self {
         let mut disk = self.guard();
@@ -113,17 +110,17 @@ impl SimStorage {
         self.guard().faults.plan(fault);
     }
 
-    /// Removes all injected faults; lost power stays lost.
+    /// Removes all injected faults; does not undo a power failure.
     pub fn clear_faults(&self) {
         self.guard().faults.clear();
     }
 
-    /// Starts recording which lines of source code make calls, for [`SimStorage::sites`].
+    /// Starts recording call sites, for [`SimStorage::sites`].
     pub fn record_sites(&self) {
         self.guard().faults.record_sites();
     }
 
-    /// The lines that made calls, and whether a call of theirs has failed.
+    /// The recorded call sites, and whether a call at each has failed.
     pub fn sites(&self) -> BTreeMap<Site, bool> {
         self.guard().faults.sites()
     }
@@ -351,7 +348,10 @@ impl StorageFile for SimFile {
         Ok(())
     }
 
-    #[expect(clippy::disallowed_types, reason = "there is none")]
+    #[expect(
+        clippy::disallowed_types,
+        reason = "the trait requires the type; a simulated file has no OS file"
+    )]
     fn lend(_: &Arc<Self>) -> Option<Arc<std::fs::File>> {
         None
     }

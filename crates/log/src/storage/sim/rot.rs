@@ -6,17 +6,17 @@ use std::path::Path;
 
 use super::{Random, SimStorage};
 
-/// Kind of damage.
+/// A kind of corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rot {
     /// One bit is flipped.
     Flip,
-    /// Up to 64 adjacent bytes are zeros.
+    /// Up to 64 adjacent bytes are zeroed.
     Zero,
-    /// Up to 64 adjacent bytes are a copy of others in the file.
+    /// Up to 64 adjacent bytes are overwritten with others from the same file.
     Copy,
-    /// The file has its content from before the last sync.
+    /// The file reverts to its contents from before the last sync.
     Old,
     /// The end of the file is missing.
     Cut,
@@ -30,8 +30,8 @@ impl Rot {
 const STRETCH: usize = 64;
 
 impl SimStorage {
-    /// Damages a file, including its durable content, at a position selected by `seed`. Returns
-    /// whether the content has changed.
+    /// Corrupts a file, including its durable contents, at a position selected by `seed`. Returns whether the contents
+    /// changed.
     ///
     /// # Errors
     /// There is no such file.

@@ -1,4 +1,4 @@
-//! The simulated disk gives the guarantees of [`Storage`], and no more.
+//! Tests that the simulated disk provides the guarantees of [`Storage`], and no more.
 
 use super::*;
 
@@ -24,7 +24,11 @@ fn write(disk: &SimStorage, path: &str, at: u64, bytes: &[u8]) -> SimFile {
 fn only_what_was_synced_survives_for_sure() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, b"abcd");
-    assert_eq!(content(&disk.crash(CrashMode::Nothing), "d/f"), None, "no name was synced");
+    assert_eq!(
+        content(&disk.crash(CrashMode::Nothing), "d/f"),
+        None,
+        "the directory was not synced"
+    );
     disk.sync_dir(Path::new("d")).unwrap();
     assert_eq!(content(&disk.crash(CrashMode::Nothing), "d/f").unwrap(), b"");
     file.sync().unwrap();
@@ -54,7 +58,7 @@ fn a_replaced_file_is_old_or_new() {
     let path = Path::new("d/f");
     let before = first.syncs();
     first.replace_small(path, b"old").unwrap();
-    assert_eq!(first.syncs() - before, 2, "the file, then the directory");
+    assert_eq!(first.syncs() - before, 2, "one sync for the file and one for the directory");
     let steps = first.crash(CrashMode::Nothing);
     steps.replace_small(path, b"new").unwrap();
     for at in 1..=steps.steps() {
@@ -97,7 +101,7 @@ fn blocks_are_torn_and_come_in_any_order() {
     }
     assert_eq!(seen.len(), 16, "each of four blocks is old or new");
     let again = |seed| content(&disk.crash(CrashMode::Blocks { seed, size: 512 }), "d/f");
-    assert_eq!(again(3), again(3), "the same seed, the same disk");
+    assert_eq!(again(3), again(3), "the same seed gives the same disk");
 }
 
 #[test]

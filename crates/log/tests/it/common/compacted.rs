@@ -1,12 +1,12 @@
-//! A log with keys and values, described by a script: all compaction tests use this.
+//! Builds a log of keyed records from a script. Used by all compaction tests.
 //!
-//! A line of a script appends a batch, or does something else:
+//! Each line of a script appends a batch or runs a command:
 //!
-//! - `a=1 b=2 -a ?x`: records; `-a` is a tombstone, `?x` a value without a key,
-//! - `#7 a=1`: of the idempotent producer 7; `t7 a=1`: of its transaction,
-//! - `commit 7`, `abort 7`: the marker that ends it,
-//! - `roll`: another segment,
-//! - `compact 500`: a pass at that time, `compact 500 map=3`: with room for three keys.
+//! - `a=1 b=2 -a ?x`: a batch of records; `-a` is a tombstone, `?x` a value without a key,
+//! - `#7 a=1`: a batch from idempotent producer 7; `t7 a=1`: a transactional batch from it,
+//! - `commit 7`, `abort 7`: the marker that ends its transaction,
+//! - `roll`: rolls a new segment,
+//! - `compact 500`: runs a cleaner pass at that time; `compact 500 map=3`: with an offset map that holds three keys.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -69,7 +69,7 @@ impl Told {
 
     fn line(&mut self, line: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
-        let id = |word: &str| word.parse::<i64>().expect("a producer");
+        let id = |word: &str| word.parse::<i64>().expect("numeric argument");
         match *words.as_slice() {
             ["roll"] => self.log.roll(at(0)).expect("rolls"),
             ["commit", who] => self.end(id(who), ControlType::Commit),
@@ -97,8 +97,11 @@ impl Told {
             let sequence = self.sequences.entry(id).or_default();
             let first = Sequence(*sequence);
             *sequence += u32::try_from(words.len()).expect("few");
-            batch =
-                batch.producer(ProducerId::from_wire(id).expect("an id"), ProducerEpoch(0), first);
+            batch = batch.producer(
+                ProducerId::from_wire(id).expect("valid producer id"),
+                ProducerEpoch(0),
+                first,
+            );
             if transactional {
                 batch = batch.transactional();
             }
@@ -129,7 +132,7 @@ impl Told {
     }
 
     fn end(&mut self, id: i64, kind: ControlType) {
-        let producer = ProducerId::from_wire(id).expect("an id");
+        let producer = ProducerId::from_wire(id).expect("valid producer id");
         let batch = self.builder(Compression::None).marker_of(producer, ProducerEpoch(0));
         let mut batch = batch.transactional().control();
         let value = [0, 0, 0, 0, 0, 0];
@@ -144,7 +147,7 @@ impl Told {
             .expect("compacts");
     }
 
-    /// The segments and batches, one per line.
+    /// Formats the segments and their batches, one per line.
     pub(crate) fn dump(&self) -> String {
         let mut text = String::new();
         for name in super::names(&self.storage) {
@@ -154,7 +157,7 @@ impl Told {
                 text += &dump_file(&self.storage, &name);
             } else if name.ends_with(".txnindex") {
                 let content = self.storage.read_small(&Path::new(DIR).join(&name));
-                let content = content.expect("reads").expect("is there");
+                let content = content.expect("reads").expect("file exists");
                 text += &format!("  aborted {}\n", content.len() / 34);
             }
         }
@@ -167,15 +170,15 @@ pub(crate) fn data(storage: &SimStorage) -> Vec<(u64, String, Option<String>)> {
     let mut data = Vec::new();
     for name in super::names(storage).iter().filter(|name| name.ends_with(".log")) {
         let content = storage.read_small(&Path::new(DIR).join(name)).expect("reads");
-        for batch in Batches::new(Bytes::from(content.expect("is there"))) {
-            let batch = batch.expect("a batch");
+        for batch in Batches::new(Bytes::from(content.expect("file exists"))) {
+            let batch = batch.expect("valid batch");
             if batch.header().attributes.is_control() {
                 continue;
             }
             for record in batch.records(&DecompressLimits::default()).expect("records") {
-                let record = record.expect("a record");
+                let record = record.expect("valid record");
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-                let key = text(&record.key.expect("a key"));
+                let key = text(&record.key.expect("record has a key"));
                 data.push((record.offset.0, key, record.value.as_ref().map(text)));
             }
         }
@@ -186,9 +189,9 @@ pub(crate) fn data(storage: &SimStorage) -> Vec<(u64, String, Option<String>)> {
 fn dump_file(storage: &SimStorage, name: &str) -> String {
     let content = storage.read_small(&Path::new(DIR).join(name)).expect("reads");
     let mut text = String::new();
-    for batch in Batches::new(Bytes::from(content.expect("is there"))) {
-        let batch = batch.expect("a batch");
-        ottla_record::check_crc(batch.bytes()).expect("undamaged");
+    for batch in Batches::new(Bytes::from(content.expect("file exists"))) {
+        let batch = batch.expect("valid batch");
+        ottla_record::check_crc(batch.bytes()).expect("valid CRC");
         let header = batch.header();
         text += &format!("  {}..{}", header.base_offset, header.last_offset());
         if let Some(id) = header.producer_id {
@@ -196,7 +199,7 @@ fn dump_file(storage: &SimStorage, name: &str) -> String {
             text += &format!(" #{id}{}", sequence.unwrap_or_default());
         }
         for record in batch.records(&DecompressLimits::default()).expect("records") {
-            text += &word(&record.expect("a record"), header.attributes.is_control());
+            text += &word(&record.expect("valid record"), header.attributes.is_control());
         }
         if let Some(horizon) = delete_horizon(header) {
             text += &format!(" until {horizon}");
@@ -208,19 +211,22 @@ fn dump_file(storage: &SimStorage, name: &str) -> String {
 
 fn word(record: &Record, control: bool) -> String {
     if control {
-        return format!(" {:?}", ControlType::of(record).expect("a control record"));
+        return format!(" {:?}", ControlType::of(record).expect("valid control record"));
     }
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    assert_eq!(record.headers.len(), 1, "headers stay");
-    assert!(record.timestamp.0 == record.offset.to_wire() + 1, "timestamps stay: {record:?}");
+    assert_eq!(record.headers.len(), 1, "headers are preserved");
+    assert!(
+        record.timestamp.0 == record.offset.to_wire() + 1,
+        "timestamps are preserved: {record:?}"
+    );
     match (&record.key, &record.value) {
         (Some(key), Some(value)) => format!(" {}={}", text(key), text(value)),
         (Some(key), None) => format!(" -{}", text(key)),
-        (None, value) => format!(" ?{}", text(value.as_ref().expect("a value"))),
+        (None, value) => format!(" ?{}", text(value.as_ref().expect("record has a value"))),
     }
 }
 
-/// Runs one pass of compaction; returns its end, or `cleaned_to` if nothing is dirty.
+/// Runs one cleaner pass. Returns the offset it cleaned up to, or `cleaned_to` if nothing is dirty.
 pub(crate) fn pass<S: Storage>(
     log: &mut PartitionLog<S>,
     cleaned_to: Option<Offset>,

@@ -1,6 +1,6 @@
-//! Helpers that create, open and read logs for all tests.
+//! Shared test helpers that create, open and read logs.
 
-#![allow(dead_code, reason = "every test binary uses its own part")]
+#![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
 pub(crate) mod compacted;
 
@@ -36,7 +36,7 @@ pub(crate) fn at(millis: i64) -> WallTime {
 }
 
 pub(crate) fn partition() -> TopicPartition {
-    TopicPartition::parse("t-0").expect("a partition")
+    TopicPartition::parse("t-0").expect("valid partition name")
 }
 
 pub(crate) fn config() -> LogConfig {
@@ -104,7 +104,7 @@ pub(crate) fn reopen(
     try_open(storage, config, clean, recovery_point, false).expect("opens")
 }
 
-/// A client's batch with these values; all timestamps are 1.
+/// A client batch with these values; all timestamps are 1.
 pub(crate) fn batch(values: &[&str]) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     for value in values {
@@ -132,16 +132,16 @@ pub(crate) fn records(log: &mut Log) -> Vec<Record> {
         let slice = log.read(from, 200, log.end_offset(), true).expect("reads");
         let bytes = match slice.records {
             Some(ottla_codec::Part::Bytes(bytes)) => bytes,
-            other => panic!("memory lends no files: {other:?}"),
+            other => panic!("simulated storage never returns a file range: {other:?}"),
         };
         assert_eq!(bytes.len(), slice.len);
         for batch in Batches::new(bytes) {
-            let batch = batch.expect("a batch");
-            ottla_record::check_crc(batch.bytes()).expect("undamaged");
+            let batch = batch.expect("valid batch");
+            ottla_record::check_crc(batch.bytes()).expect("valid CRC");
             let walk = batch.records(&DecompressLimits::default()).expect("records");
-            records.extend(walk.map(|record| record.expect("a record")));
+            records.extend(walk.map(|record| record.expect("valid record")));
         }
-        assert!(from < slice.next_offset, "a read makes progress");
+        assert!(from < slice.next_offset, "each read must make progress");
         from = slice.next_offset;
     }
     records.retain(|record| record.offset >= log.log_start_offset());
@@ -149,8 +149,9 @@ pub(crate) fn records(log: &mut Log) -> Vec<Record> {
 }
 
 pub(crate) fn values(log: &mut Log) -> Vec<String> {
-    let text =
-        |record: Record| String::from_utf8_lossy(&record.value.expect("a value")).into_owned();
+    let text = |record: Record| {
+        String::from_utf8_lossy(&record.value.expect("record has a value")).into_owned()
+    };
     records(log).into_iter().map(text).collect()
 }
 
@@ -166,8 +167,8 @@ pub(crate) fn names(storage: &SimStorage) -> Vec<String> {
     names
 }
 
-/// The offset to which a follower truncates if the leader's largest epoch up to its last one ends
-/// at `leader` (KIP-279); then it asks again.
+/// The offset to which a follower truncates before it fetches again (KIP-279). `leader` is the leader's largest epoch
+/// up to the follower's latest epoch, with its end offset.
 pub(crate) fn common_end(log: &Log, leader: EpochEnd) -> Offset {
     let common = match log.end_offset_for_epoch(leader.epoch) {
         Some(known) if known.epoch != leader.epoch => known.end_offset,

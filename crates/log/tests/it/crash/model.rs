@@ -1,7 +1,7 @@
 //! The expected content of a log: the appended batches, and which of them are durable.
 //!
-//! It is simple on purpose. A batch is identified by its checksum, which covers all its records;
-//! producers, transactions and epochs are derived by replaying the batches.
+//! The model is deliberately simple. A batch is identified by its checksum, which covers all its records; producers,
+//! transactions and epochs are derived by replaying the batches.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Marker { aborts: bool },
 }
 
-// Short, because a failed run prints dozens of them.
+// Compact, because a failed run prints dozens of batches.
 impl std::fmt::Debug for Batch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { base, next, epoch, crc, producer, kind } = self;
@@ -55,7 +55,7 @@ impl Batch {
         }
     }
 
-    /// Whether this is the batch that was read.
+    /// Whether `found`, which was read from disk, is this batch.
     pub(crate) fn is(&self, found: &Self) -> bool {
         let what = |batch: &Self| (batch.base, batch.next, batch.epoch, batch.crc);
         what(self) == what(found)
@@ -74,23 +74,23 @@ pub(crate) struct Producer {
 /// An aborted transaction: producer, first offset, offset of the marker.
 pub(crate) type Aborted = (u64, u64, u64);
 
-/// The operations of the workload so far, and their results.
+/// The expected state of the log after the workload steps so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Model {
-    /// In order; the last one may not be written yet.
+    /// In offset order; the last batch may not be written yet.
     pub(crate) batches: Vec<Batch>,
-    /// The batches before a truncation that has not returned yet.
+    /// The batches as they were before a truncation that is still in progress.
     pub(crate) before: Option<Vec<Batch>>,
     /// Offset up to which records were reported as durable.
     pub(crate) durable: u64,
     /// Offset up to which records may be missing, because they were deleted or are being deleted.
     pub(crate) start: u64,
-    /// First readable offset, as set in the log.
+    /// The log start offset, as set in the log.
     pub(crate) log_start: u64,
-    /// Start of the log if it has no batch.
+    /// The offset at which the log starts if it has no batches.
     pub(crate) first: u64,
     pub(crate) epoch: u32,
-    /// Makes the values unique, so that no two batches are equal.
+    /// A counter that makes record values unique, so that no two batches are equal.
     pub(crate) serial: u64,
 }
 
@@ -103,14 +103,13 @@ impl Model {
         replay(&self.batches, end).0
     }
 
-    /// The possible contents of the log: the current one, and the one before a truncation in
-    /// progress.
+    /// The possible contents of the log: the current batches, and the batches before a truncation in progress.
     pub(crate) fn histories(&self) -> impl Iterator<Item = &[Batch]> {
         [Some(&self.batches), self.before.as_ref()].into_iter().flatten().map(Vec::as_slice)
     }
 }
 
-/// Producers and aborted transactions according to the batches before `end`.
+/// Derives the producer states and aborted transactions from the batches below `end`.
 pub(crate) fn replay(batches: &[Batch], end: u64) -> (BTreeMap<u64, Producer>, Vec<Aborted>) {
     let mut producers: BTreeMap<u64, Producer> = BTreeMap::new();
     let mut aborted = Vec::new();

@@ -1,5 +1,5 @@
-//! Damages bytes in every file of a log. The log may be opened or refused, and all batches that it
-//! returns must be the appended ones or fail their checksum, so that a reader notices.
+//! Corrupts bytes in every file of a log. The log may be opened or rejected, but every batch that it returns must
+//! either be one that was appended or fail its checksum, so that a reader notices.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use ottla_types::Offset;
 use super::workload::{Run, Step, open_as_left, script};
 use crate::common::{DIR, Log, PARENT};
 
-/// Number of damaged places in each file, for each kind of damage.
+/// Number of positions to corrupt per file and kind of corruption.
 const PLACES: u64 = 12;
 
 /// Counts the outcomes.
@@ -27,12 +27,12 @@ struct Seen {
 
 #[test]
 fn whatever_goes_bad_nothing_else_is_handed_out() {
-    // Stop before the step of the script that deletes all records.
+    // Stop before the script step that deletes all records.
     let whole = script().into_iter().take_while(|step| !matches!(step, Step::TruncateFully));
     let steps: Vec<Step> = whole.chain([Step::Reopen]).collect();
     let disk = SimStorage::new();
     let mut run = Run::new(disk.clone());
-    run.play(&steps).expect("runs to its end");
+    run.play(&steps).expect("the workload completes");
     let appended: BTreeSet<u32> = run.model.batches.iter().map(|batch| batch.crc).collect();
     let files = files(&disk);
     assert!(files.len() > 8, "{files:?}");
@@ -42,7 +42,7 @@ fn whatever_goes_bad_nothing_else_is_handed_out() {
         {
             for clean in [true, false] {
                 let disk = disk.crash(CrashMode::Everything);
-                if disk.rot(file, *rot, seed).expect("a file") {
+                if disk.rot(file, *rot, seed).expect("file exists") {
                     eprintln!("{} {rot:?} {seed} clean {clean}", file.display());
                     open(Arc::new(disk), clean, &appended, &mut seen);
                 }
@@ -71,12 +71,12 @@ fn open(disk: Arc<SimStorage>, clean: bool, appended: &BTreeSet<u32>, seen: &mut
         Some(Ok((mut log, _))) => {
             seen.opened += 1;
             read(&mut log, appended, seen);
-            // Other reads of a damaged log must not panic either.
+            // Other operations on a corrupt log must not panic either.
             log.describe_producers();
             let _ = log.aborted_between(log.log_start_offset(), log.end_offset());
             let _ = log.close();
         }
-        // In the other directory this checkpoint does not exist.
+        // `None`: a checkpoint is unreadable, or the partition directory is missing.
         Some(Err(_)) | None => seen.refused += 1,
     }
 }
@@ -96,7 +96,7 @@ fn read(log: &mut Log, appended: &BTreeSet<u32>, seen: &mut Seen) {
             if ottla_record::check_crc(batch.bytes()).is_err() {
                 seen.bad_checksums += 1;
             } else {
-                assert!(appended.contains(&header.crc), "not appended: {header:?}");
+                assert!(appended.contains(&header.crc), "batch was never appended: {header:?}");
             }
             next = next.max(header.next_offset());
         }

@@ -1,8 +1,8 @@
 //! Opens the disk after a crash and compares it with the model.
 //!
-//! Records that were reported as durable must exist, and no others than appended ones may. Order,
-//! offsets, epochs, producers and transactions must match the batches. A second recovery must give
-//! the same result as the first one, even if that was interrupted.
+//! Records that were reported as durable must exist, and only appended records may exist. Order, offsets, epochs,
+//! producers and transactions must match the batches. A second recovery must give the same result as the first, even if
+//! the first was interrupted.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,13 +20,13 @@ use crate::common::{Log, PARENT, at};
 /// Counts the outcomes, to show what a run has covered.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
-    /// Disks that were opened.
+    /// Disk images that were opened.
     pub(crate) images: u64,
-    /// Disks with an incomplete last write that was truncated.
+    /// Images with a torn last write that was truncated.
     pub(crate) torn: u64,
-    /// Disks that were refused until the damage was accepted.
+    /// Images that were rejected until the corruption was accepted.
     pub(crate) refused: u64,
-    /// Disks without the partition, none of which was durable.
+    /// Images without the partition, which had no durable records yet.
     pub(crate) empty: u64,
 }
 
@@ -44,7 +44,7 @@ impl Tally {
     }
 }
 
-/// Result of one start.
+/// The state of the log after one recovery.
 #[derive(Debug, PartialEq, Eq)]
 struct Found {
     start: u64,
@@ -54,12 +54,12 @@ struct Found {
     aborted: Vec<Aborted>,
 }
 
-/// Checks one image, and images of crashes during its recovery, which `seed` selects.
+/// Checks one disk image, and images of crashes during its recovery. `seed` selects the crash point.
 pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u64) -> Tally {
     let mut tally = Tally { images: 1, ..Tally::default() };
     let disk = Arc::new(image.crash(CrashMode::Everything));
     let Some((mut log, report, accepted)) = start(&disk, model, mode) else {
-        assert_eq!(model.durable, 0, "the partition is gone");
+        assert_eq!(model.durable, 0, "a partition with durable records is missing");
         tally.empty = 1;
         return tally;
     };
@@ -68,7 +68,7 @@ pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u6
     let found = look(&mut log, model);
     compare(&found, &mut log, model);
     let kept: u64 = report.quarantined.iter().map(|path| file_len(&disk, path)).sum();
-    assert_eq!(kept, report.truncated_bytes, "cut off bytes are kept");
+    assert_eq!(kept, report.truncated_bytes, "truncated bytes are quarantined");
     drop(log);
     // The power fails again before any write of the recovery was synced, ...
     again(&disk.crash(CrashMode::Nothing), model, mode, &found);
@@ -76,7 +76,7 @@ pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u6
     let steps = disk.steps();
     if steps > 0 {
         let disk = Arc::new(image.crash(CrashMode::Everything));
-        disk.lose_power_at_step(1 + usize::try_from(seed).expect("64 bits") % steps);
+        disk.lose_power_at_step(1 + usize::try_from(seed).expect("usize has 64 bits") % steps);
         start_quietly(&disk);
         again(&disk.crash(CrashMode::Prefix(seed)), model, mode, &found);
         tally.images += 1;
@@ -86,7 +86,7 @@ pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u6
     tally
 }
 
-/// Opens the partition. Damage is accepted if this kind of crash can cause it.
+/// Opens the partition, accepting corruption if this crash mode can cause it.
 fn start(
     disk: &Arc<SimStorage>,
     model: &Model,
@@ -95,7 +95,8 @@ fn start(
     if disk.list(Path::new(PARENT)).is_err() {
         return None;
     }
-    let directory = LogDirectory::open(Arc::clone(disk), Path::new(PARENT)).expect("a directory");
+    let directory =
+        LogDirectory::open(Arc::clone(disk), Path::new(PARENT)).expect("the log directory opens");
     let clean = directory.take_clean_mark().expect("readable").is_some();
     match open_as_left(disk, &directory, clean, false)? {
         Ok((log, report)) => Some((log, report, false)),
@@ -108,10 +109,9 @@ fn start(
     }
 }
 
-/// Whether this kind of crash can cause damage that the operator must accept. Writes to several
-/// files, or to several places of one, may survive in any order. A gap with batches after it looks
-/// like damage, and is not truncated without the operator's consent. Durable records are never
-/// damaged.
+/// Whether this crash mode can cause corruption that the operator must accept. Writes to several files, or to several
+/// parts of one file, may survive in any order. A gap followed by batches looks like corruption, and is not truncated
+/// without the operator's consent. Durable records are never corrupt.
 fn may_be_refused(error: &OpenError, mode: CrashMode) -> bool {
     let OpenError::Corrupt { detail, .. } = error else { return false };
     match mode {
@@ -133,20 +133,22 @@ fn start_quietly(disk: &Arc<SimStorage>) -> Option<()> {
 fn again(image: &SimStorage, model: &Model, mode: CrashMode, found: &Found) {
     let disk = Arc::new(image.clone());
     let mode = match mode {
-        // A crash during the recovery may have left one more incomplete write.
+        // A crash during recovery may have left another torn write.
         CrashMode::Nothing | CrashMode::Everything => CrashMode::Prefix(0),
         other => other,
     };
     let Some((mut log, ..)) = start(&disk, model, mode) else {
-        panic!("the partition was there: {model:?}");
+        panic!("the partition existed after the first recovery: {model:?}");
     };
     let second = look(&mut log, model);
-    assert_eq!(&second, found, "a second recovery finds the same: {model:?}");
+    assert_eq!(&second, found, "a second recovery gives the same result: {model:?}");
 }
 
 /// Checks that the log accepts records again and makes them durable.
 fn goes_on(disk: &Arc<SimStorage>, model: &Model, mode: CrashMode, found: &Found) {
-    let Some((mut log, ..)) = start(disk, model, mode) else { panic!("the partition was there") };
+    let Some((mut log, ..)) = start(disk, model, mode) else {
+        panic!("the partition existed after the first recovery")
+    };
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(1), None, Some(b"after"));
     let bytes = builder.build().expect("builds");
@@ -156,7 +158,7 @@ fn goes_on(disk: &Arc<SimStorage>, model: &Model, mode: CrashMode, found: &Found
     drop(log);
     let after = Arc::new(disk.crash(CrashMode::Nothing));
     let Some((mut log, ..)) = start(&after, model, CrashMode::Nothing) else {
-        panic!("a flushed partition is gone: {model:?}");
+        panic!("a flushed partition is missing: {model:?}");
     };
     let last = look(&mut log, model);
     assert_eq!(last.end, found.end + 1);
@@ -170,10 +172,10 @@ fn look(log: &mut Log, model: &Model) -> Found {
     while from < end {
         let bytes = log.read_bytes(from, 1 << 16, end).expect("reads");
         for batch in Batches::new(bytes) {
-            let batch = batch.expect("a batch");
-            ottla_record::check_crc(batch.bytes()).expect("undamaged");
+            let batch = batch.expect("valid batch");
+            ottla_record::check_crc(batch.bytes()).expect("valid CRC");
             let header = *batch.header();
-            assert!(from <= header.base_offset || batches.is_empty(), "offsets ascend");
+            assert!(from <= header.base_offset || batches.is_empty(), "offsets must increase");
             // If a crash has restored deleted records, their epochs may be unknown.
             let known = log.epoch_at(header.base_offset.max(start));
             let deleted = header.base_offset.0 < model.log_start.max(model.start);
@@ -185,7 +187,7 @@ fn look(log: &mut Log, model: &Model) -> Found {
             batches.push(Batch::found(&header));
         }
     }
-    assert_eq!(from, end.max(start), "the last batch ends the log");
+    assert_eq!(from, end.max(start), "the last batch ends at the log end offset");
     let producers = log.describe_producers().into_iter().map(|view| {
         let start = view.transaction_start.map(|start| start.0);
         (view.producer_id.0, (view.last_sequence.map(|last| last.0), start))
@@ -199,28 +201,28 @@ fn look(log: &mut Log, model: &Model) -> Found {
 
 fn compare(found: &Found, log: &mut Log, model: &Model) {
     assert!(model.durable <= found.end, "durable records are missing: {found:?} {model:?}");
-    // Only retention and deletions may move the log start.
+    // Only retention and record deletion may advance the log start offset.
     assert!(
         found.start <= model.start.max(model.log_start) || found.start == found.end,
-        "the beginning is missing: {found:?} {model:?}"
+        "records at the start of the log are missing: {found:?} {model:?}"
     );
     let history = model.histories().find(|batches| matches(found, batches, model));
     let Some(history) = history else {
-        panic!("not what was appended: {found:?} {model:?}");
+        panic!("the log differs from the appended batches: {found:?} {model:?}");
     };
     compare_producers(found, history, model);
     let newest = log.latest_epoch().map(|epoch| epoch.0);
     let known = history.iter().filter(|batch| batch.base < found.end).map(|batch| batch.epoch);
-    // When a log is restarted, its epochs are removed last.
+    // A full truncation removes the leader epochs last.
     let empty = found.batches.is_empty();
-    assert!(empty || newest <= known.max(), "an epoch without records: {newest:?} {model:?}");
+    assert!(empty || newest <= known.max(), "leader epoch without records: {newest:?} {model:?}");
     let (flushed, most) = (log.flushed_to().0, model.durable.max(found.start));
     // Recovery syncs a log that starts after its recovery point.
     let is_synced = 0 < found.start && flushed == found.end;
     // A truncation in progress may remove durable records.
     assert!(
         flushed <= most || is_synced || model.before.is_some(),
-        "{flushed} are not durable: {found:?} {model:?}"
+        "flushed offset {flushed} is above the durable offset: {found:?} {model:?}"
     );
 }
 
@@ -238,15 +240,18 @@ fn compare_producers(found: &Found, history: &[Batch], model: &Model) {
             }
         }
     }
-    // When a log is restarted, its producers are removed last, if names are lost at random.
+    // A full truncation may remove the producer snapshots last, if the crash loses directory changes in random order.
     let ever = model.before.as_ref().map(|before| replay(before, u64::MAX).0).unwrap_or_default();
     let ever = |id| found.batches.is_empty() && ever.contains_key(id);
     for id in found.producers.keys() {
         assert!(producers.contains_key(id) || ever(id), "producer {id}: {found:?} {model:?}");
     }
-    // A transaction that began before the first record may begin with that, or be missing.
+    // A transaction that began before the first remaining record may appear to begin at that record, or be missing.
     for one in aborted.iter().filter(|one| one.1 >= kept_from) {
-        assert!(found.aborted.contains(one), "{one:?} was aborted: {found:?} {model:?}");
+        assert!(
+            found.aborted.contains(one),
+            "aborted transaction {one:?} is missing: {found:?} {model:?}"
+        );
     }
     for got in found.aborted.iter().filter(|got| got.1 >= kept_from) {
         let same = |one: &&Aborted| (one.0, one.2) == (got.0, got.2);
@@ -256,7 +261,7 @@ fn compare_producers(found: &Found, history: &[Batch], model: &Model) {
     }
 }
 
-/// Whether the result is a contiguous part of these batches that has all required ones.
+/// Whether the recovered batches are a contiguous range of `batches` that includes every required batch.
 fn matches(found: &Found, batches: &[Batch], model: &Model) -> bool {
     let needed_from = model.start.max(found.start);
     let mut expected = batches.iter().filter(|batch| batch.next > found.start);
@@ -276,7 +281,7 @@ fn matches(found: &Found, batches: &[Batch], model: &Model) -> bool {
     let begins = found.batches.first().map_or(found.end, |first| first.base);
     let first_needed = batches.iter().find(|batch| batch.next > needed_from);
     let whole = first_needed.is_none_or(|first| begins <= first.base || found.end <= first.base);
-    // A log that ends before its log start is restarted there.
+    // A log that ends below its log start offset is fully truncated and restarts at that offset.
     (whole || found.end == found.start) && last.is_none_or(|last| last == found.end)
 }
 

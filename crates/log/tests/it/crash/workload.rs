@@ -1,7 +1,7 @@
-//! The operations on a log before the power fails: all that the crate supports.
+//! The operations that run on a log before the power fails. They cover everything that the crate supports.
 //!
-//! A workload is a list of steps; random ones are created from a seed. Before a step is executed,
-//! its possible results are added to the model, and afterwards what was reported as durable.
+//! A workload is a list of steps; random workloads are generated from a seed. The possible effects of a step are added
+//! to the model before it runs, and the offset reported as durable afterwards.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Time
 use super::model::{Batch, Kind, Model};
 use crate::common::{DIR, Log, PARENT, at, config, partition, try_create};
 
-/// An operation.
+/// One operation of a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     /// Appends records, with or without a producer.
@@ -27,7 +27,7 @@ pub(crate) enum Step {
         producer: Option<u64>,
         count: u64,
     },
-    /// Appends records in a transaction, which begins if none is open.
+    /// Appends transactional records, starting a transaction if none is open.
     Transact {
         producer: u64,
         count: u64,
@@ -37,11 +37,11 @@ pub(crate) enum Step {
         producer: u64,
         aborts: bool,
     },
-    /// Syncs the log, with this number of appends during the sync.
+    /// Flushes the log, with this many concurrent appends.
     Flush {
         meanwhile: u64,
     },
-    /// The same through the directory's journal; with `settle`, its full files are released.
+    /// Like `Flush`, but as a group commit through the journal; optionally releases the oldest full journal file.
     Share {
         meanwhile: u64,
         settle: bool,
@@ -101,7 +101,7 @@ fn one(random: &mut Random) -> Step {
     }
 }
 
-/// The steps of every run: one of each kind, and combinations that have caused errors before.
+/// The fixed workload: every kind of step, plus combinations that have exposed bugs.
 pub(crate) fn script() -> Vec<Step> {
     use Step::{
         Append, Checkpoint, DeleteRecords, Flush, Marker, NextEpoch, Preallocate, Release, Reopen,
@@ -134,7 +134,7 @@ pub(crate) fn script() -> Vec<Step> {
     steps
 }
 
-/// Small, so that the journal's files are often full.
+/// Small, so that journal files fill up often.
 const JOURNAL_BYTES: usize = 32 << 10;
 
 /// A log directory with one partition, and its model.
@@ -210,7 +210,7 @@ impl Run {
                 log.set_config(Arc::new(LogConfig { preallocate, ..*log.config().clone() }));
                 Some(())
             }
-            Step::Reopen => unreachable!("it needs the log by value"),
+            Step::Reopen => unreachable!("handled by the caller, which owns the log"),
         }
     }
 
@@ -230,9 +230,9 @@ impl Run {
         known.get(&producer).and_then(|known| known.last_sequence).map_or(0, |last| last + 1)
     }
 
-    /// Adds a batch to the model before it is written, because it may survive from now on.
+    /// Adds a batch to the model before it is written, because from then on it may survive a crash.
     fn note(&mut self, bytes: &Bytes, producer: Option<u64>, kind: Kind) {
-        let header = BatchHeader::parse(bytes).expect("a batch");
+        let header = BatchHeader::parse(bytes).expect("valid batch header");
         let base = self.model.end();
         let next = base + u64::from(header.last_offset_delta) + 1;
         let (crc, epoch) = (header.crc, self.model.epoch);
@@ -287,7 +287,7 @@ impl Run {
         self.append_given(log, builder, producer, Kind::Marker { aborts })
     }
 
-    /// Appends as a follower, because there is no coordinator that could begin transactions.
+    /// Appends as a follower, because there is no coordinator to start transactions.
     fn append_given(
         &mut self,
         log: &mut Log,
@@ -360,9 +360,9 @@ impl Run {
         self.model.durable = self.model.durable.min(end);
         let got = log.truncate_to(Offset(to)).ok()?;
         self.model.before = None;
-        // The checkpoint may have a log start within the truncated batch.
+        // The checkpointed log start offset may be inside the truncated batch.
         self.model.start = self.model.start.max(start);
-        assert_eq!(got.0, self.model.end(), "where a truncation ends");
+        assert_eq!(got.0, self.model.end(), "log end offset after truncation");
         self.model.log_start = log.log_start_offset().0;
         self.next_leader(log);
         Some(())
@@ -380,7 +380,7 @@ impl Run {
         (self.model.durable, self.model.start) = (0, start);
         log.truncate_fully(Offset(start), at(1)).ok()?;
         self.model.before = None;
-        // The new log start is durable after the next flush.
+        // The new log start offset is durable after the next flush.
         (self.model.log_start, self.model.first) = (start, start);
         self.next_leader(log);
         Some(())
@@ -437,7 +437,7 @@ impl Run {
         let directory = LogDirectory::open(Arc::clone(&self.storage), Path::new(PARENT)).ok()?;
         self.journal = Some(Arc::new(directory.journal(JOURNAL_BYTES)));
         let clean = directory.take_clean_mark().ok()?.is_some();
-        assert!(clean, "the stop was clean");
+        assert!(clean, "the shutdown was clean");
         let (log, report) = open_as_left(&self.storage, &directory, clean, false)?.ok()?;
         assert_eq!(report.truncated_bytes, 0);
         assert_eq!((log.log_start_offset(), log.end_offset()), (start, end));
@@ -452,7 +452,10 @@ impl Run {
         let start = log.log_start_offset().0;
         let last = model.batches.last().filter(|batch| start < batch.next);
         let newest = last.map(|batch| batch.epoch);
-        assert!(log.latest_epoch().map(|epoch| epoch.0) >= newest, "epochs of appended batches");
+        assert!(
+            log.latest_epoch().map(|epoch| epoch.0) >= newest,
+            "the latest epoch covers the appended batches"
+        );
         assert!(log.latest_epoch().is_none_or(|epoch| epoch.0 <= model.epoch));
         for batch in &model.batches {
             if batch.base >= log.log_start_offset().0 {
@@ -471,8 +474,8 @@ fn lower_recovery_point(directory: &LogDirectory<SimStorage>, to: u64) -> Option
     directory.write_checkpoint(Checkpoint::RecoveryPoints, &lower).ok()
 }
 
-/// Opens the partition as a start does, with the values in the directory's checkpoints. `None` if
-/// it does not exist.
+/// Opens the partition as broker startup does, with the offsets from the directory's checkpoints. Returns `None` if the
+/// partition does not exist or a checkpoint is unreadable.
 pub(crate) fn open_as_left(
     storage: &Arc<SimStorage>,
     directory: &LogDirectory<SimStorage>,

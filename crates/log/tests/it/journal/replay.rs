@@ -1,4 +1,4 @@
-//! Replay restores only what a segment lacks, whatever the journal claims.
+//! Journal replay restores only the bytes that a segment is missing, whatever the journal contains.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn segment(storage: &SimStorage) -> Vec<u8> {
     storage.read_small(Path::new(SEGMENT)).unwrap().unwrap()
 }
 
-/// The segment of a log with the record "first" and then these.
+/// The segment of a log that contains the record "first" followed by `values`.
 fn segment_with(values: &[&str]) -> Vec<u8> {
     let disk = Disk::new();
     let mut log = disk.create("t-0");
@@ -26,7 +26,7 @@ fn segment_with(values: &[&str]) -> Vec<u8> {
     segment(&disk.storage)
 }
 
-/// An entry of version 1 for the first segment of `t-0`, which has no incarnation.
+/// A version-1 entry, which has no incarnation, for the first segment of `t-0`.
 fn entry_v1(position: usize, bytes: &[u8]) -> Vec<u8> {
     let len = u32::try_from(bytes.len()).unwrap().to_be_bytes();
     let place = [0_u64.to_be_bytes(), (position as u64).to_be_bytes()].concat();
@@ -35,7 +35,7 @@ fn entry_v1(position: usize, bytes: &[u8]) -> Vec<u8> {
 
 const VOID_V1: &[u8] = b"\x02\x00\x03t-0";
 
-/// A disk whose partition has this segment, and whose journal of version 1 has these entries.
+/// A disk whose partition has this segment content and whose version-1 journal has these entries.
 fn crashed_v1(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
     let disk = Disk::new();
     drop(disk.create("t-0"));
@@ -123,7 +123,7 @@ fn a_marker_identifies_a_segment_whose_topic_id_is_unreadable() {
     assert_eq!(segment(&after), segment_with(&["second"]));
 }
 
-/// Entries of another history at any batch boundary, against a segment with a gap of lost pages.
+/// Replays entries from a divergent log, at arbitrary batch boundaries, onto a segment with a gap of lost pages.
 #[test]
 fn no_entry_ever_changes_an_intact_batch() {
     for case in 0..cases(2000) {

@@ -1,6 +1,5 @@
-//! Many partitions that share syncs: the power is cut while the journal is written, released and
-//! reused.
-#![allow(clippy::indexing_slicing, reason = "test code: a panic is how it fails")]
+//! Many partitions with group commit: the power is cut while journal files are written, released and reused.
+#![allow(clippy::indexing_slicing, reason = "test code may panic")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +17,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use super::{CUTS_OF_A_LOG, Log, NOW, check_records, cut_while, on_each_file_system};
 
 const PARTITIONS: usize = 200;
-/// Small, so that the journal's files are full after about fifty commits.
+/// Small, so that the journal files fill up after about fifty commits.
 const JOURNAL_BYTES: usize = 2 << 20;
 
 #[test]
@@ -37,12 +36,11 @@ fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
         }
         let ends: Vec<AtomicU64> = (0..PARTITIONS).map(|_| AtomicU64::new(0)).collect();
         let settings = random.below(1 << 30);
-        // Locked once the acknowledged records are counted, so that nothing is truncated after
-        // that.
+        // Locked once the acknowledged offsets have been read, so that nothing is truncated afterwards.
         let counted = Mutex::new(());
         let write = |begun| append_until_it_fails(&dir, settings, (&ends, &counted), begun);
         let hear = || {
-            let held = counted.lock().expect("no panic");
+            let held = counted.lock().expect("the writer did not panic");
             (ends.iter().map(|end| end.load(Ordering::Acquire)).collect::<Vec<_>>(), held)
         };
         let (heard, held) = cut_while(disk, &mut random, write, hear);
@@ -51,14 +49,18 @@ fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
         let (directory, mut logs) = open(&dir);
         put_back += directory.folded().map_or(0, |folded| folded.bytes);
         for (index, (log, heard)) in logs.iter_mut().zip(&heard).enumerate() {
-            assert!(*heard <= log.end_offset().0, "{index}: {heard} was there, not {log:?}");
+            assert!(
+                *heard <= log.end_offset().0,
+                "partition {index}: acknowledged up to {heard}, but found {log:?}"
+            );
             check_records(log);
             log.close().expect("closes");
         }
         acknowledged += heard.iter().sum::<u64>();
         if (cut + 1) % 100 == 0 {
             eprintln!(
-                "{file_system:?}: {} of {cuts} cuts, seed {seed}: {acknowledged} acknowledged, {put_back} bytes put back",
+                "{file_system:?}: {} of {cuts} cuts, seed {seed}: {acknowledged} acknowledged, {put_back} bytes \
+                 replayed",
                 cut + 1
             );
         }
@@ -66,14 +68,14 @@ fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
     assert!(cuts < 100 || (cuts < acknowledged && 0 < put_back), "{acknowledged} {put_back}");
 }
 
-/// Opens the directory as after a crash; afterwards all of its records are durable.
+/// Opens the directory as after a crash; afterwards all its records are durable.
 fn open(dir: &Path) -> (LogDirectory<FsStorage>, Vec<Log>) {
     let storage = Arc::new(FsStorage::default());
     let directory = LogDirectory::open(Arc::clone(&storage), dir).expect("opens");
     let config = Arc::new(LogConfig { segment_bytes: 60_000, ..LogConfig::default() });
     let one = |index| {
         let (storage, config) = (Arc::clone(&storage), Arc::clone(&config));
-        let partition = TopicPartition::parse(&format!("t-{index}")).expect("a partition");
+        let partition = TopicPartition::parse(&format!("t-{index}")).expect("valid partition name");
         let path = directory.partition_path(&partition);
         if !path.exists() {
             let created =
@@ -96,7 +98,7 @@ fn open(dir: &Path) -> (LogDirectory<FsStorage>, Vec<Log>) {
     (directory, logs)
 }
 
-/// Appends to some of the partitions at a time, and shares one sync between them.
+/// Appends to a few partitions at a time, and makes them durable with one group commit.
 fn append_until_it_fails(
     dir: &Path,
     settings: u64,
@@ -106,16 +108,16 @@ fn append_until_it_fails(
     let mut random = Random::new(settings);
     let (directory, mut logs) = open(dir);
     for (log, acknowledged) in logs.iter_mut().zip(acknowledged) {
-        append(log, 1).expect("the disk is whole");
-        acknowledged.store(log.flush().expect("the disk is whole").0, Ordering::Release);
+        append(log, 1).expect("the power is still on");
+        acknowledged.store(log.flush().expect("the power is still on").0, Ordering::Release);
     }
     let journal = Arc::new(directory.journal(JOURNAL_BYTES));
-    begun.send(()).expect("the test waits");
+    begun.send(()).expect("the test is waiting");
     while share(&mut logs, &journal, acknowledged, &mut random).is_some() {
         let Some(_held) = random.once_in(10).then(|| counted.try_lock().ok()).flatten() else {
             continue;
         };
-        // A follower removes its last record, which may only be in the journal.
+        // Truncate the last record as a follower would; it may be durable only in the journal.
         let index = usize::try_from(random.below(PARTITIONS as u64)).expect("small");
         let shorter = Offset(logs[index].end_offset().0 - 1);
         acknowledged[index].fetch_min(shorter.0, Ordering::AcqRel);
@@ -134,7 +136,7 @@ fn append(log: &mut Log, len: usize) -> Option<()> {
     log.append(&prepared, LeaderEpoch(1), NOW).ok().map(drop)
 }
 
-/// Runs one round; returns `None` once the power is cut.
+/// Runs one round of appends and a group commit; returns `None` once the power is cut.
 fn share(
     logs: &mut [Log],
     journal: &Arc<Journal<FsStorage>>,

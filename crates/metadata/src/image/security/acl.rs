@@ -1,7 +1,7 @@
-//! ACLs as the metadata stores them, and filters that select some. Crate `auth` defines what they mean.
+//! ACLs as stored in the metadata, and filters that match them. The `auth` crate defines their semantics.
 //!
-//! Codes are those of Kafka's records and requests. They stay numbers here, because the image also
-//! keeps what an authorizer of a later version has written.
+//! The codes are those in Kafka's records and requests. They stay numeric here, because the image must also preserve
+//! ACLs that a later version has written.
 
 use ottla_auth::{PatternFilter, PatternType};
 use ottla_types::Uuid;
@@ -15,7 +15,7 @@ pub struct Acl {
     /// Code of the resource type: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation
     /// token, 7 user.
     pub resource_type: i8,
-    /// Name of the resource, or the beginning of names.
+    /// Resource name, or name prefix.
     pub resource_name: String,
     /// Code of the pattern type: 3 literal, 4 prefixed.
     pub pattern_type: i8,
@@ -23,9 +23,9 @@ pub struct Acl {
     pub principal: String,
     /// Host of the client; `*` for any.
     pub host: String,
-    /// Code of the operation, such as 3 for reading.
+    /// Code of the operation, such as 3 for READ.
     pub operation: i8,
-    /// Code of the permission type: 2 denies, 3 allows.
+    /// Code of the permission type: 2 DENY, 3 ALLOW.
     pub permission_type: i8,
 }
 
@@ -56,7 +56,7 @@ impl Acl {
     }
 }
 
-/// Chooses ACLs, as DescribeAcls and DeleteAcls do. Code 1 stands for any value.
+/// An ACL filter, as in DescribeAcls and DeleteAcls. Code 1 matches any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclFilter {
     /// Code of the resource type.
@@ -87,7 +87,7 @@ impl AclFilter {
         permission_type: ANY,
     };
 
-    /// Whether the filter chooses this ACL.
+    /// Whether the filter matches this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         let code = |wanted: i8, code: i8| wanted == ANY || wanted == code;
         let text =
@@ -109,7 +109,7 @@ impl AclFilter {
             (Ok(filter), Ok(pattern_type)) => {
                 filter.matches(name, pattern_type, &acl.resource_name)
             }
-            // A pattern type of a later version is selected by its exact name.
+            // An unknown pattern type, from a later version, only matches by exact name.
             _ => {
                 [ANY, MATCH, acl.pattern_type].contains(&self.pattern_type)
                     && name.is_none_or(|name| name == acl.resource_name)
@@ -135,7 +135,7 @@ mod tests {
         }
     }
 
-    /// The rows of KIP-290: which patterns a filter for `orders` finds.
+    /// The table from KIP-290: which patterns a filter for `orders` matches.
     #[test]
     fn names_match_by_pattern() {
         let rows = [

@@ -1,4 +1,4 @@
-//! Kafka's codes of the parts of ACLs, as far as filters and validation need them.
+//! The Kafka ACL codes that filters and validation need.
 
 use std::ops::RangeInclusive;
 
@@ -8,9 +8,9 @@ use ottla_auth::{Operation, PatternFilter, PatternType, Permission, ResourceType
 pub(crate) const ANY: i8 = PatternFilter::Any.code();
 /// In filters: all patterns that apply to the resource of this name.
 pub(crate) const MATCH: i8 = PatternFilter::Match.code();
-/// The pattern is a whole name.
+/// The pattern is a complete name.
 pub(crate) const LITERAL: i8 = PatternType::Literal.code();
-/// The pattern is the beginning of names.
+/// The pattern is a name prefix.
 pub(crate) const PREFIXED: i8 = PatternType::Prefixed.code();
 
 pub(crate) const RESOURCE_TYPES: RangeInclusive<i8> =

@@ -1,5 +1,5 @@
-//! ACLs, credentials and tokens as plain records, for programs that were written for release 0.1.0.
-#![allow(deprecated, reason = "this module defines what is deprecated")]
+//! ACLs, credentials and tokens as raw records, for compatibility with release 0.1.0.
+#![allow(deprecated, reason = "this module defines the deprecated items")]
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use crate::{ClusterImage, ImageDelta};
 /// Key of a record of [`ClusterImage::kept`].
 #[deprecated(
     since = "0.1.1",
-    note = "use `acls`, `scram_credentials` and `delegation_tokens` of the image"
+    note = "use the image's `acls`, `scram_credentials` and `delegation_tokens`"
 )]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeptKey {
@@ -24,7 +24,7 @@ pub enum KeptKey {
     Token(String),
 }
 
-/// Filled at the first use. It takes no part in comparisons, and none in `Debug`, because the records hold secrets.
+/// Filled on first use. Ignored in comparisons, and hidden from `Debug` because the records hold secrets.
 #[derive(Clone, Default)]
 pub(super) struct Cache(OnceLock<OrdMap<KeptKey, Arc<MetadataRecord>>>);
 

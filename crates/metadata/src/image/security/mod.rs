@@ -1,7 +1,7 @@
-//! Who may do what, and how users prove who they are: ACLs, SCRAM credentials, delegation tokens.
+//! Authorization and authentication metadata: ACLs, SCRAM credentials and delegation tokens.
 //!
-//! The image only stores them. An authorizer decides with the ACLs, and brokers check the
-//! credentials; both are outside this crate.
+//! The image only stores them. The authorizer evaluates the ACLs and brokers verify the credentials, both outside this
+//! crate.
 
 mod acl;
 pub(crate) mod codes;
@@ -24,14 +24,14 @@ use crate::features::MetadataVersion;
 use crate::generated::MetadataRecord;
 use crate::record::Record;
 
-/// A SCRAM credential belongs to a mechanism and a user.
+/// Identifies a SCRAM credential: mechanism and user.
 pub type ScramKey = (ScramMechanism, String);
 
-/// The part of the image that is about security.
+/// The security-related part of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SecurityImage {
     pub(super) acls: OrdMap<Uuid, Arc<Acl>>,
-    /// The same by content, to find out whether an ACL exists.
+    /// The ACLs indexed by content, to check whether an ACL exists.
     by_content: OrdSet<(Arc<Acl>, Uuid)>,
     pub(super) scram: OrdMap<ScramKey, Arc<ScramCredential>>,
     pub(super) tokens: OrdMap<String, Arc<DelegationToken>>,
@@ -39,7 +39,7 @@ pub(super) struct SecurityImage {
 }
 
 impl SecurityImage {
-    /// Applies a record; others than those of this part change nothing.
+    /// Applies a record; records unrelated to security are ignored.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as M;
         self.kept = kept::Cache::default();
@@ -84,7 +84,7 @@ impl SecurityImage {
         }
     }
 
-    /// Passes the records of a snapshot to `write`, as far as the version has them.
+    /// Passes the snapshot records that `version` supports to `write`.
     pub(super) fn write(&self, version: MetadataVersion, write: &mut impl FnMut(Record)) {
         for (id, acl) in &self.acls {
             write(Record::new(acl.to_record(*id)));
@@ -119,7 +119,7 @@ impl ClusterImage {
         &self.security.scram
     }
 
-    /// Delegation tokens by id, including expired ones that are not removed yet.
+    /// Delegation tokens by id, including expired tokens that have not been removed yet.
     pub fn delegation_tokens(&self) -> &OrdMap<String, Arc<DelegationToken>> {
         &self.security.tokens
     }
@@ -189,8 +189,8 @@ mod tests {
         image
     }
 
-    /// A snapshot has ACLs by id, credentials by mechanism and user, and tokens by id, whatever the
-    /// order in the log was.
+    /// A snapshot sorts ACLs by id, credentials by mechanism and user, and tokens by id, regardless of their order in
+    /// the log.
     #[test]
     fn snapshots_keep_the_records_in_order() {
         let sorted = [
@@ -252,7 +252,7 @@ mod tests {
         assert!(ImageDelta::between(&new, &new).is_empty());
     }
 
-    /// Logs of Kafka may have the same ACL under two ids.
+    /// A log written by Kafka may contain the same ACL under two ids.
     #[test]
     fn an_acl_exists_until_its_last_id_is_removed() {
         let mut image = image(&[acl(1, 3), acl(2, 3)]);
@@ -278,7 +278,7 @@ mod tests {
         let unknown = image.apply(&scram("ada", 3, 4096), Offset(1));
         assert_eq!(
             unknown.unwrap_err().to_string(),
-            "UserScramCredential: Mechanism has no meaning"
+            "UserScramCredential: invalid value in field Mechanism"
         );
     }
 

@@ -1,6 +1,6 @@
-//! SCRAM credentials as the metadata stores them, with the field types of their record.
+//! SCRAM credentials as stored in the metadata, with the field types of their record.
 //!
-//! Crate `auth` defines the mechanisms and derives the keys; these types only convert to and from its own.
+//! The `auth` crate defines the mechanisms and derives the keys; these types only convert to and from its types.
 
 use std::fmt;
 
@@ -20,9 +20,9 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Fewest iterations of a credential.
+    /// Minimum iteration count of a credential.
     pub const MIN_ITERATIONS: i32 = ottla_auth::MIN_SCRAM_ITERATIONS.cast_signed();
-    /// Most iterations of a credential.
+    /// Maximum iteration count of a credential.
     pub const MAX_ITERATIONS: i32 = 16_384;
 
     /// The mechanism with this code.
@@ -95,7 +95,7 @@ impl ScramCredential {
         salted_password: &[u8],
         iterations: i32,
     ) -> Self {
-        // The keys do not depend on the count.
+        // The keys do not depend on the iteration count.
         let keys = ottla_auth::ScramCredential::from_salted(
             mechanism.definition(),
             salted_password,
@@ -121,7 +121,7 @@ impl ScramCredential {
     }
 
     pub(super) fn from_record(record: &UserScramCredentialRecord) -> Self {
-        // Copies, so that the image does not keep the whole batch of the record in memory.
+        // Copy, so that the image does not keep the record's entire batch in memory.
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         Self {
             salt: copy(&record.salt),
@@ -155,9 +155,9 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// What `kafka-storage format` of Kafka 4.3.1 wrote for
+    /// The expected keys are the output of Kafka 4.3.1's `kafka-storage format` for
     /// `SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]`, and for
-    /// `SCRAM-SHA-256=[name=alice,password=alice-secret]` with the salt that it drew.
+    /// `SCRAM-SHA-256=[name=alice,password=alice-secret]` with the salt that it generated.
     #[test]
     fn keys_are_those_of_kafka() {
         let salt = Bytes::from_static(b"7q");

@@ -1,7 +1,7 @@
-//! Delegation tokens (KIP-48): ids with which clients of a user log in for a limited time.
+//! Delegation tokens (KIP-48), with which a user's clients can authenticate for a limited time.
 //!
-//! The log has no secret of a token: its password is an HMAC of the id, which every node makes from
-//! the cluster's `delegation.token.secret.key`.
+//! The log contains no token secrets: a token's password is an HMAC of its id, which every node computes from the
+//! cluster's `delegation.token.secret.key`.
 
 use std::fmt;
 
@@ -14,22 +14,22 @@ use crate::generated::DelegationTokenRecord;
 /// A delegation token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Principal for which the token stands, such as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Principal that requested it.
+    /// The principal that requested the token.
     pub requester: String,
-    /// Principals that may renew it, besides the owner.
+    /// Principals that may renew the token, besides the owner.
     pub renewers: Vec<String>,
-    /// When it was made.
+    /// When the token was issued.
     pub issued: WallTime,
-    /// When it ends even if it is renewed.
+    /// When the token expires even if it is renewed.
     pub max: WallTime,
-    /// When it ends unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expires: WallTime,
 }
 
 impl DelegationToken {
-    /// Whether the token has ended.
+    /// Whether the token has expired.
     pub fn is_expired(&self, now: WallTime) -> bool {
         self.max < now || self.expires < now
     }
@@ -63,23 +63,23 @@ impl DelegationToken {
     }
 }
 
-/// The cluster's secret, with which the passwords of tokens are made.
+/// The cluster's secret key, from which token passwords are derived.
 #[derive(Clone)]
 pub struct TokenKey(Hmac<Sha512>);
 
 impl TokenKey {
-    /// Takes the value of `delegation.token.secret.key`.
+    /// Creates the key from the value of `delegation.token.secret.key`.
     pub fn new(secret: &Secret) -> Self {
         let key = Hmac::new_from_slice(secret.expose().as_bytes());
-        Self(key.expect("HMAC takes keys of any length"))
+        Self(key.expect("HMAC accepts keys of any length"))
     }
 
-    /// The HMAC of a token. Clients log in with its base64 text as the password.
+    /// The HMAC of a token. Clients authenticate with its base64 encoding as the password.
     pub fn hmac(&self, token_id: &str) -> TokenHmac {
         TokenHmac(self.0.clone().chain_update(token_id).finalize().into_bytes().into())
     }
 
-    /// Whether this is the HMAC of the token. It takes the same time for every wrong one.
+    /// Whether `hmac` is the token's HMAC. The comparison is constant-time.
     pub fn verify(&self, token_id: &str, hmac: &[u8]) -> bool {
         self.0.clone().chain_update(token_id).verify_slice(hmac).is_ok()
     }
@@ -105,7 +105,7 @@ impl fmt::Debug for TokenHmac {
 mod tests {
     use super::*;
 
-    /// The expected value is of `openssl dgst -sha512 -hmac`.
+    /// The expected value comes from `openssl dgst -sha512 -hmac`.
     #[test]
     fn the_password_of_a_token_is_an_hmac_of_its_id() {
         let key = TokenKey::new(&Secret::from("a-secret"));

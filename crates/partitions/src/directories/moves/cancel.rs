@@ -1,4 +1,4 @@
-//! Ends moves that do not complete. The future log is deleted, or left for the next start.
+//! Ends moves that cannot complete. The future log is either deleted or left for the next startup.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,20 +17,20 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Cancels a move and deletes its future log. If the controller was already told of the new directory, it is told
-    /// of the old one again.
+    /// Cancels a move and deletes its future log. If the new directory was already reported to the controller, the old
+    /// one is reported again.
     pub(super) fn cancel_move(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
         // The move may have ended in the meantime.
         let Some(relocation) = state.relocation.take() else { return };
         let partition = entry.partition.topic_partition();
-        tracing::info!(%partition, to = self.path_of(entry.target), "a move is given up");
+        tracing::info!(%partition, to = self.path_of(entry.target), "cancelled a replica move");
         let path = relocation.into_future().dir().to_owned();
         self.delete_log(entry.target, partition, path);
         self.unregister_move(entry);
         self.withdraw_announcement(entry);
     }
 
-    /// False while a power cut could leave the future log as the only one.
+    /// Returns false while a power loss could leave the future log as the only log.
     pub(super) fn may_delete_future(&self, partition: &Partition<S>) -> bool {
         let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
         let dir = self.dirs.get(partition.directory());
@@ -44,7 +44,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Ends the moves from and to a failed directory.
+    /// Abandons all moves from or to a failed directory.
     pub(in crate::directories) fn abandon_moves(&self, place: usize) {
         for entry in self.active_moves() {
             let mut state = entry.state.lock();
@@ -56,7 +56,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Ends a move, and leaves its future log as it is for the next start.
+    /// Ends a move and leaves its future log untouched for the next startup.
     pub(super) fn leave_future(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
         state.relocation = None;
         self.note_unclosed_log(entry.target);
@@ -76,7 +76,7 @@ impl<S: Storage> LogDirectories<S> {
                 Ok(()) => entry.closed_at.store(future.recovery_point().0, Ordering::Release),
                 Err(error) => {
                     let partition = entry.partition.topic_partition();
-                    tracing::error!(%partition, %error, "cannot close the future log");
+                    tracing::error!(%partition, %error, "failed to close the future log");
                     self.note_unclosed_log(entry.target);
                 }
             }

@@ -12,7 +12,7 @@ use super::checker::{Content, Isolation, PartitionId, Read};
 use super::context::now;
 use super::violation::{Violation, ViolationKind};
 
-/// A read without records yet, which begins and ends at `start`.
+/// An empty read that begins and ends at `start`.
 pub(super) fn empty_read(
     partition: PartitionId,
     source: String,
@@ -23,7 +23,8 @@ pub(super) fn empty_read(
     Read { partition, source, isolation, log_start: start, range, records, time: now() }
 }
 
-/// Extends a read by a successful response to a fetch from its end, skipping aborted transactions as a consumer does.
+/// Appends a successful Fetch response to a read, skipping aborted transactions as a consumer does. The fetch must have
+/// started at the end of the read.
 pub(super) fn append_response(read: &mut Read, response: PartitionData) -> Result<(), Violation> {
     read.log_start = Offset::from_wire(response.log_start_offset).unwrap_or_default();
     read.time = now();
@@ -52,7 +53,7 @@ pub(super) fn append_response(read: &mut Read, response: PartitionData) -> Resul
     Ok(())
 }
 
-/// Extends a read by a segment of a cleanly closed log, and returns the segment's batches.
+/// Appends a segment of a cleanly closed log to a read, and returns the segment's batches.
 pub(super) fn append_segment(read: &mut Read, segment: Bytes) -> Result<Vec<Batch>, Violation> {
     let mut batches = Batches::new(segment);
     let mut all = Vec::new();

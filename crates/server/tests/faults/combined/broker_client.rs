@@ -1,7 +1,7 @@
-//! Single requests to one broker, without retries.
+//! Sends single requests to one broker, without retries.
 //!
-//! Produce and Fetch address partitions by topic id, so the checker knows which incarnation of a topic they concern.
-//! Leadership is taken from that broker's own metadata, so a deposed leader keeps getting requests.
+//! Produce and Fetch address partitions by topic id, so the checker knows which incarnation of a topic they apply to.
+//! Leadership is taken from that broker's own metadata, so a deposed leader keeps receiving requests.
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,10 @@ use super::plan::TOPICS;
 
 const METADATA_MAX_AGE: Duration = Duration::from_millis(300);
 
-/// The broker's timeout for a request; shorter than the client's, so that error responses arrive.
+/// The broker-side request timeout; shorter than the client's, so that error responses arrive.
 pub(super) const BROKER_TIMEOUT_MS: i32 = 3000;
 
-/// The timestamp in a ListOffsets request that asks for the log start offset.
+/// The ListOffsets timestamp that selects the log start offset.
 const EARLIEST: i64 = -2;
 
 /// A partition in a Metadata response.
@@ -106,7 +106,8 @@ impl BrokerClient {
             let topics = response.responses.iter().filter(|it| it.topic_id == partition.topic_id.0);
             let mut all = topics.flat_map(|topic| &topic.partition_responses);
             let found = all.find(|it| it.index == partition.index.to_wire());
-            let found = found.with_context(|| format!("the response lacks {partition}"))?;
+            let found =
+                found.with_context(|| format!("{partition} is missing from the response"))?;
             let offset = Offset::from_wire(found.base_offset).filter(|_| found.error_code == 0);
             Ok(offset.ok_or_else(|| error_code(found.error_code)))
         };
@@ -143,12 +144,12 @@ impl BrokerClient {
             let topics = response.responses.iter().filter(|it| it.topic_id == partition.topic_id.0);
             let mut all = topics.flat_map(|topic| &topic.partitions);
             let found = all.find(|it| it.partition_index == partition.index.to_wire());
-            found.cloned().with_context(|| format!("the response lacks {partition}"))
+            found.cloned().with_context(|| format!("{partition} is missing from the response"))
         };
         positions.iter().map(result).collect()
     }
 
-    /// The log start offset. ListOffsets goes by topic name, so the result is only a hint where to fetch.
+    /// The log start offset. ListOffsets addresses topics by name, so the result is only a hint for where to fetch.
     pub(super) async fn log_start(&mut self, partition: PartitionId) -> Result<Offset> {
         let partitions = vec![list_offsets_request::ListOffsetsPartition {
             partition_index: partition.index.to_wire(),
@@ -166,7 +167,7 @@ impl BrokerClient {
         };
         let response = self.send(&request).await?;
         let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-        let found = found.context("an empty ListOffsets response")?;
+        let found = found.context("empty ListOffsets response")?;
         let error = error_code(found.error_code).name();
         Offset::from_wire(found.offset)
             .with_context(|| format!("ListOffsets of {partition}: {error}"))

@@ -1,4 +1,4 @@
-//! Runs seed after seed, and reports each result and the time to the first failure of each kind.
+//! Runs one seed after another, and reports each result and the time to the first failure of each kind.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -19,7 +19,7 @@ use super::{evidence, feature, interrupt};
 /// The kind of a failure that is not a violation, such as a failed mount.
 const HARNESS_ERROR: &str = "HarnessError";
 
-/// Lines with errors from the log of each node in a report.
+/// The number of error lines from each node's log that a report includes.
 const LOGGED_ERRORS: usize = 3;
 
 /// The seeds that failed with one kind of violation.
@@ -55,7 +55,7 @@ pub(super) fn run(options: &Options) -> Result<Vec<Value>> {
     eprintln!("{} seeds in {} s, {failed} failed", results.len(), started.elapsed().as_secs());
     for (kind, Failures { time_to_first, seeds }) in &failures {
         eprintln!("{kind}: first after {} s; seeds {seeds:?}", time_to_first.as_secs());
-        eprintln!("  again: {}", options.repeat_command(seeds[0]));
+        eprintln!("  reproduce with: {}", options.repeat_command(seeds[0]));
     }
     ensure!(failed == 0, "{failed} of {} seeds failed", results.len());
     Ok(results)
@@ -97,11 +97,11 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
             errors.map(move |line| format!("node {node} logged: {line}\n"))
         });
         let (logged, again) = (String::from_iter(logged), options.repeat_command(seed));
-        let report = format!("FAILED {plan}{logged}{error:#}\nagain: {again}\n");
+        let report = format!("FAILED {plan}{logged}{error:#}\nreproduce with: {again}\n");
         eprint!("{report}");
         match evidence::save(&mut run, &report, is_new_kind(&kind)) {
             Ok(directory) => eprintln!("evidence: {}", directory.display()),
-            Err(error) => eprintln!("the evidence could not be saved: {error:#}"),
+            Err(error) => eprintln!("failed to save the evidence: {error:#}"),
         }
         result["failure"] = json!(kind);
         result["detail"] = json!(format!("{error:#}"));

@@ -17,7 +17,7 @@ use super::plan::Plan;
 use super::schedule::Load;
 use super::violation::Violation;
 
-/// Timeout of one request; a paused broker responds to none.
+/// Request timeout; a paused broker never responds.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long the client library retries a call.
@@ -66,7 +66,7 @@ impl Context {
         lock(&self.checker)
     }
 
-    /// Keeps the first violation, which ends the run.
+    /// Stores the first violation, which ends the run.
     pub(super) fn report<T>(&self, checked: Result<T, Violation>) -> Option<T> {
         checked.map_err(|violation| self.first_violation.set(violation)).ok()
     }
@@ -94,7 +94,7 @@ impl Context {
         *lock(&self.load) = load;
     }
 
-    /// Adds to a statistic of the run, which shows what it has exercised.
+    /// Increments a counter; the counters show what the run has exercised.
     pub(super) fn count(&self, name: &'static str, amount: usize) {
         *lock(&self.counters).entry(name).or_default() += amount as u64;
     }
@@ -123,7 +123,7 @@ impl Context {
         lock(&self.timeline).clone()
     }
 
-    /// So many random bytes.
+    /// Returns `len` random bytes.
     pub(super) fn payload(&self, len: usize, random: &mut Random) -> Bytes {
         let start = random.index(PAYLOAD_POOL_BYTES - len);
         self.payload_pool.slice(start..start + len)

@@ -1,4 +1,4 @@
-//! The file systems under the log directories, and which of them this machine can mount.
+//! The file systems that back the log directories, and which of them this machine can mount.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -72,7 +72,7 @@ impl MountSupport {
 /// A file system with one log directory. It is unmounted on drop.
 #[derive(Debug)]
 pub(super) struct Disk {
-    // Fields are dropped in this order: the ballast must go while the file system is mounted.
+    // Fields are dropped in this order: the ballast must be removed while the file system is still mounted.
     ballast: Option<Ballast>,
     image: Option<CutDisk>,
     _tmpfs: Option<SmallDisk>,
@@ -80,7 +80,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// `directory` is created for it, unless it is an image, which has its own mount point.
+    /// Mounts a file system at `directory`, which is created. An image uses its own mount point instead.
     pub(super) fn mount(file_system: FileSystem, directory: &Path, mebibytes: u32) -> Result<Self> {
         let image = |kind| CutDisk::with_size(kind, mebibytes.into()).map(Some);
         let (image, tmpfs) = match file_system {
@@ -108,7 +108,7 @@ impl Disk {
         ottla_testkit::free_bytes(&self.root)
     }
 
-    /// Takes up all space but `free_bytes`.
+    /// Fills the disk until only `free_bytes` remain.
     pub(super) fn fill(&mut self, free_bytes: u64) -> Result<()> {
         let ballast = self.ballast.take().map_or_else(|| Ballast::create(&self.root), Ok)?;
         self.ballast.insert(ballast).fill(free_bytes)
@@ -122,14 +122,14 @@ impl Disk {
         self.ballast = None;
     }
 
-    /// Drops everything that was not synced, and mounts the file system again. No file on it may be open.
+    /// Discards all unsynced data and remounts the file system. No file on it may be open.
     pub(super) fn cut_power(&self) -> Result<()> {
-        let image = self.image.as_ref().context("only an image can lose power")?;
+        let image = self.image.as_ref().context("only an image-backed disk supports power cuts")?;
         image.cut()?;
         image.restore()
     }
 
-    /// Makes changes by the harness survive a later power cut.
+    /// Syncs the harness's changes, so that they survive a later power cut.
     pub(super) fn sync(&self) -> Result<()> {
         self.image.as_ref().map_or(Ok(()), CutDisk::sync)
     }

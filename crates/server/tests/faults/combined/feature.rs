@@ -1,4 +1,4 @@
-//! The operations and faults from which a run draws its subset, by their names on the command line.
+//! The operations and faults from which a run draws its subset, and their command-line names.
 
 use std::collections::BTreeSet;
 
@@ -112,7 +112,7 @@ impl Feature {
     }
 }
 
-/// Parses names that are separated by commas.
+/// Parses a comma-separated list of names.
 pub(super) fn parse(list: &str) -> Result<Features> {
     let find = |name| {
         Feature::all().find(|feature| feature.name() == name).with_context(|| {
@@ -137,6 +137,6 @@ fn every_name_is_parsed_and_documented() {
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     for name in Feature::all().map(Feature::name) {
-        assert!(manual.contains(&format!("`{name}`")), "docs/testing.md lacks {name}");
+        assert!(manual.contains(&format!("`{name}`")), "docs/testing.md does not mention {name}");
     }
 }

@@ -16,25 +16,25 @@ use super::nodes::Nodes;
 use super::schedule::{Condition, Fault, Shutdown};
 use super::tampering;
 
-/// After this time a node that is shutting down is killed; without a quorum, a controlled shutdown takes long.
+/// A node that is still shutting down after this time is killed; without a quorum, a controlled shutdown is slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a descriptor fault waits for a node to finish its startup.
+/// How long a file descriptor fault waits for a node to finish starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection flood leaves so many descriptors, and then opens so many connections.
+/// A connection flood leaves this many file descriptors free, then opens `FLOOD_CONNECTIONS` connections.
 const FLOOD_HEADROOM: i64 = 32;
 const FLOOD_CONNECTIONS: usize = 96;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The active faults that need state.
+/// Tracks the active faults that need state.
 #[derive(Debug)]
 pub(super) struct Injector {
     random: Random,
     /// Outbound and inbound link state of each partitioned node.
     partitioned: BTreeMap<NodeId, (LinkState, LinkState)>,
     limited: BTreeMap<NodeId, (DescriptorLimit, Vec<TcpStream>)>,
-    /// Disks on which freed space is taken again.
+    /// Disks that are refilled whenever a node frees space.
     refilled: Vec<(NodeId, usize)>,
 }
 
@@ -103,7 +103,7 @@ impl Injector {
         Ok(())
     }
 
-    /// Takes the space that nodes have freed on disks that are to stay full.
+    /// Consumes the space that nodes have freed on disks that must stay full.
     pub(super) fn refill_disks(&self, nodes: &mut Nodes) -> Result<()> {
         for (node, index) in &self.refilled {
             // A replaced disk has no ballast.
@@ -173,6 +173,6 @@ impl Injector {
 }
 
 fn set_sync_delay(nodes: &mut Nodes, node: NodeId, delay: Duration) {
-    // It fails only if the node has just exited, which the next check reports.
+    // This fails only if the node has just exited, which the next check reports.
     let _ = nodes.processes.set_sync_delay(node, delay);
 }

@@ -1,4 +1,4 @@
-//! Turns SIGINT and SIGTERM into an error of the current run, so that its file systems are unmounted.
+//! Turns SIGINT and SIGTERM into an error in the current run, so that its file systems are unmounted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

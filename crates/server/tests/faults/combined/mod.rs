@@ -30,7 +30,8 @@ use anyhow::{Result, ensure};
 
 use options::Options;
 
-/// The short form: one phase each of a single node and of three, as seed, brokers, and operations and faults.
+/// The default short runs: one phase on a single node and one on three nodes. Each entry is the seed, the broker count,
+/// and the operations and faults.
 const SHORT_RUNS: [(u64, u32, &str); 2] = [
     (
         1,
@@ -44,7 +45,7 @@ const SHORT_RUNS: [(u64, u32, &str); 2] = [
     ),
 ];
 
-/// Runs what `cargo xtask faults` asks for, or else the short form.
+/// Runs the campaign requested by `cargo xtask faults`, or else the short runs.
 #[test]
 fn combined_faults_break_no_guarantee() -> Result<()> {
     if let Some(options) = Options::from_environment()? {

@@ -1,4 +1,4 @@
-//! The processes and disks of a run. It configures, formats, starts and stops nodes, and notices when one exits.
+//! The processes and disks of a run: configures, formats, starts and stops nodes, and detects unexpected exits.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -34,7 +34,7 @@ const CONFIGS: [(&str, &str); 22] = [
     ("group.share.min.session.timeout.ms", "4000"),
     ("group.share.record.lock.duration.ms", "3000"),
     ("group.share.session.timeout.ms", "4000"),
-    // A node may be restarted while the quorum is down for long; Kafka exits after this timeout too.
+    // A node may be restarted during a long quorum outage; Kafka also exits after this timeout.
     ("initial.broker.registration.timeout.ms", "600000"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("log.initial.task.delay.ms", "0"),
@@ -103,14 +103,14 @@ impl Nodes {
     }
 
     pub(super) fn disk_mut(&mut self, node: NodeId, index: usize) -> &mut Disk {
-        &mut self.disks.get_mut(&node).expect("a node of this run")[index]
+        &mut self.disks.get_mut(&node).expect("node belongs to this run")[index]
     }
 
     pub(super) fn log_dirs(&self, node: NodeId) -> Vec<PathBuf> {
         self.disks(node).iter().map(Disk::log_dir).collect()
     }
 
-    /// Formats those directories of a stopped node that are empty.
+    /// Formats a stopped node's empty directories.
     pub(super) fn format(&self, node: NodeId) -> Result<()> {
         let mut command = Command::new(&self.binary);
         command.args(["storage", "format", "--ignore-formatted", "--cluster-id", CLUSTER_ID]);
@@ -125,7 +125,9 @@ impl Nodes {
     pub(super) fn check_running(&mut self) -> Result<(), Violation> {
         for node in self.ids() {
             if let Some(status) = self.processes.take_exit_status(node) {
-                return Err(self.exit_violation(node, &format!("exited by itself with {status}")));
+                return Err(
+                    self.exit_violation(node, &format!("exited unexpectedly with {status}"))
+                );
             }
         }
         Ok(())
@@ -154,14 +156,14 @@ impl Nodes {
         ViolationKind::NodeExit.because(format!("node {node} {problem}; last error: {error}"))
     }
 
-    /// Kills those of the nodes that are running, at the same moment.
+    /// Kills the given nodes simultaneously, skipping those that are not running.
     pub(super) fn kill(&mut self, nodes: &[NodeId]) -> Result<()> {
         let running = self.signal_running(nodes, Notice::Kill)?;
         Ok(running.into_iter().try_for_each(|node| self.processes.kill(node))?)
     }
 
     /// Sends SIGTERM to the running nodes and, like a service manager, kills those that exceed the timeout. Returns the
-    /// exit status of each of the others.
+    /// exit statuses of the nodes that stopped in time.
     pub(super) fn stop(
         &mut self,
         nodes: &[NodeId],
@@ -180,7 +182,7 @@ impl Nodes {
         Ok(statuses)
     }
 
-    /// Signals those of the nodes that are running, and returns them.
+    /// Signals the given nodes that are running, and returns their ids.
     pub(super) fn signal_running(&self, nodes: &[NodeId], notice: Notice) -> Result<Vec<NodeId>> {
         let running = nodes.iter().copied().filter(|node| self.processes.pid(*node).is_some());
         running.map(|node| Ok(self.processes.signal(node, notice).map(|()| node)?)).collect()

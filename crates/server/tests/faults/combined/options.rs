@@ -1,4 +1,4 @@
-//! The options of `cargo xtask faults`, which arrive as environment variables.
+//! The options of `cargo xtask faults`, passed as environment variables.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use anyhow::{Result, ensure};
 use super::feature::{self, Features};
 use crate::random::number;
 
-/// What restricts the draw of a plan, and how many seeds run.
+/// Constraints on the random plans, and how many seeds to run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
     pub(super) first_seed: u64,
-    /// Numbers of brokers and of dedicated controllers, instead of drawn ones.
+    /// Fixed numbers of brokers and dedicated controllers, instead of random numbers.
     pub(super) shape: Option<(u32, u32)>,
-    /// Exactly these operations and faults, instead of a drawn subset.
+    /// Exactly these operations and faults, instead of a random subset.
     pub(super) only: Option<Features>,
     pub(super) without: Features,
     pub(super) phases: Option<u64>,
-    /// No further seed begins after this time; zero runs one seed.
+    /// No new seed starts after this time; zero runs one seed.
     pub(super) duration: Duration,
     pub(super) keep_going: bool,
     pub(super) binary: Option<PathBuf>,
@@ -36,7 +36,10 @@ impl Options {
                 Some((brokers.unwrap_or(3).try_into()?, controllers.unwrap_or(0).try_into()?))
             }
         };
-        ensure!(shape.is_none_or(|(brokers, _)| 0 < brokers), "a cluster needs a broker");
+        ensure!(
+            shape.is_none_or(|(brokers, _)| 0 < brokers),
+            "a cluster needs at least one broker"
+        );
         Ok(Some(Self {
             first_seed: ottla_testkit::seed(1),
             shape,
@@ -50,7 +53,7 @@ impl Options {
         }))
     }
 
-    /// The command that runs the plan of one seed again.
+    /// The command that reruns the plan of one seed.
     pub(super) fn repeat_command(&self, seed: u64) -> String {
         let without = Some(&self.without).filter(|it| !it.is_empty());
         let arguments = [

@@ -20,8 +20,8 @@ const SHAPES: [(u32, u32); 10] =
 /// The first topic is never compacted or deleted; the share group reads it.
 pub(super) const TOPICS: [&str; 4] = ["orders", "accounts", "events", "sessions"];
 
-/// Topic configs that are drawn at creation and by config changes. None of them allows a broker to remove records.
-/// `segment.bytes` is at least 1 MiB, so small segments come from `segment.ms` and from a small index.
+/// Topic configs that are drawn at topic creation and for config changes. None of them allows a broker to remove
+/// records. `segment.bytes` is at least 1 MiB, so small segments come from `segment.ms` and from a small index.
 const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
     ("segment.ms", &["500", "2000", "5000", "600000"]),
     ("segment.index.bytes", &["60", "120", "480", "10485760"]),
@@ -33,12 +33,12 @@ const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
     ("ottla.durability", &["fsync", "fsync", "fsync", "fsync", "os"]),
 ];
 
-/// A run, as far as its seed determines it.
+/// The parts of a run that its seed determines.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) features: Features,
-    /// Drawn, but impossible on this machine.
+    /// Features that were drawn, but are unsupported on this machine.
     pub(super) skipped: Features,
     pub(super) brokers: u32,
     pub(super) controllers: u32,
@@ -136,7 +136,7 @@ impl Plan {
         self.features.iter().any(|feature| feature.destroys_replicas())
     }
 
-    /// Each trait is certain for one topic, and possible for others.
+    /// Each topic property is always set for one topic, and at random for the others.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let least = if self.destroys_replicas() { 2 } else { 1 };
         let most = u16::try_from(self.brokers.min(3)).unwrap();
@@ -168,7 +168,8 @@ impl Plan {
     }
 }
 
-/// Half of the operations and a quarter of the faults on average: a fault that is always present would mask others.
+/// Draws half of the operations and a quarter of the faults on average: a fault that is always present would mask
+/// others.
 fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> Features {
     let is_allowed = |it: &Feature| !options.without.contains(it) && it.fits(shape.0, shape.1);
     if let Some(only) = &options.only {

@@ -1,6 +1,6 @@
-//! Fills a disk with a topic, and frees the space the way the runbook says: without touching any file.
+//! Fills a disk with a topic, then frees the space as the runbook describes: without touching any file.
 //!
-//! The topic is only ballast; the checker does not know its records.
+//! The topic is only ballast; the checker does not track its records.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_client::{NewTopic, ResourceType};
@@ -21,18 +21,18 @@ const TOPIC: &str = "bulk";
 /// most 24 MiB on these disks.
 pub(super) const TOPIC_BYTES: usize = 80 << 20;
 
-/// What the ballast leaves for producers to fill.
+/// The space that the ballast leaves for producers to fill.
 pub(super) const LAST_BYTES: usize = 2 << 20;
 
 const REQUEST_BYTES: usize = 900 << 10;
 
 const CONFIG_CHANGES: u32 = 32;
 
-/// Writes to those partitions of the topic that are on one disk.
+/// Writes to the topic's partitions on one disk.
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
     reclaim: Reclaim,
-    /// Index of the broker's disk with the metadata log, or else with the most partitions.
+    /// Index of the broker's disk that holds the metadata log, or else the most partitions.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
 }
@@ -64,7 +64,7 @@ impl BulkTopic {
         let best = on_disks.into_iter().enumerate().max_by_key(|(disk, it)| {
             (!it.is_empty() && *disk == 0 && !context.plan.has_metadata_dir, it.len())
         });
-        let (disk, partitions) = best.context("a log directory")?;
+        let (disk, partitions) = best.context("no log directory")?;
         Ok(Self { reclaim, disk, partitions })
     }
 
@@ -91,7 +91,7 @@ impl BulkTopic {
         Ok(())
     }
 
-    /// Asks the cluster to remove the topic's records. It may be repeated.
+    /// Requests removal of the topic's records. Safe to retry.
     pub(super) async fn apply_remedy(&self, context: &Context) -> Result<()> {
         let set = async |config| set_configs(context, ResourceType::Topic, TOPIC, &[config]).await;
         match self.reclaim.remedy {
@@ -107,10 +107,10 @@ impl BulkTopic {
     }
 }
 
-/// Changes a config of the topic so often that the metadata log needs more blocks. It may be repeated.
+/// Changes a topic config often enough that the metadata log needs more disk blocks. Safe to retry.
 pub(super) async fn change_configs(context: &Context) -> Result<()> {
     for change in 0..CONFIG_CHANGES {
-        // About 2 KiB, and without effect because no rate is set.
+        // About 2 KiB; it has no effect because no throttle rate is set.
         let replicas = Vec::from_iter((0..300).map(|partition| format!("{partition}:{change}")));
         let config = ("follower.replication.throttled.replicas", &*replicas.join(","));
         set_configs(context, ResourceType::Topic, TOPIC, &[config]).await?;

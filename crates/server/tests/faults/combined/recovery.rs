@@ -1,5 +1,5 @@
-//! What a cluster must do by itself once the faults have stopped. Each function is one attempt, which the run repeats
-//! until it succeeds or the recovery timeout is over; its error says what is still missing.
+//! Checks that a cluster recovers without intervention once the faults have stopped. Each function is one attempt,
+//! which the run retries until it succeeds or the recovery timeout expires; its error reports what is still missing.
 
 use std::sync::Arc;
 
@@ -41,9 +41,11 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
         }
     }
     if context.plan.has(Feature::Transactions) {
-        transactions::commit_with_each_id(context, random).await.context("a transaction")?;
+        transactions::commit_with_each_id(context, random)
+            .await
+            .context("committing a transaction")?;
     }
-    // Only after a write does the ISR show that the followers have everything.
+    // Only after a write does the ISR prove that the followers are caught up.
     agreed_assignments(context).await.map(drop)
 }
 
@@ -72,7 +74,7 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
         let mut reads = Vec::new();
         for Assignment { partition, leader, .. } in &all {
             let client =
-                clients.iter_mut().find(|it| Some(it.node) == *leader).context("a leader")?;
+                clients.iter_mut().find(|it| Some(it.node) == *leader).context("no leader")?;
             reads.push(consumer::read_to_end(context, client, *partition, isolation).await?);
         }
         let compacted = context.report(context.checker().check_all_partitions(&reads));
@@ -108,7 +110,7 @@ pub(super) async fn ensure_readable(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Succeeds if the share group has got every committed record that is still in the log.
+/// Succeeds if the share group has received every committed record that is still in the log.
 pub(super) async fn ensure_delivered(context: &Context) -> Result<()> {
     for broker in context.plan.broker_ids() {
         let client = &mut BrokerClient::new(context, broker);
@@ -138,7 +140,7 @@ async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
         let has_topic = |name: &&str| own.iter().any(|it| it.partition.topic == *name);
         ensure!(TOPICS.iter().all(has_topic), "a topic is missing");
     }
-    agreed.context("a broker")
+    agreed.context("no brokers")
 }
 
 fn ensure_in_sync(metadata: &MetadataResponse) -> Result<()> {

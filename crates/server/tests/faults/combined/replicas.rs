@@ -17,7 +17,7 @@ use super::violation::{Violation, ViolationKind};
 /// The content of a partition directory.
 struct Replica {
     read: Read,
-    /// By base offset.
+    /// Keyed by base offset.
     batches: BTreeMap<Offset, Bytes>,
 }
 
@@ -44,7 +44,8 @@ fn locate(partition: PartitionId, log_dirs: &[PathBuf]) -> Result<PathBuf, Viola
     let mut found =
         Vec::from_iter(log_dirs.iter().map(|it| it.join(&name)).filter(|it| it.is_dir()));
     if found.len() != 1 {
-        let detail = format!("{partition} has the directories {found:?} in {log_dirs:?}");
+        let detail =
+            format!("expected one directory for {partition}, found {found:?} in {log_dirs:?}");
         return Err(ViolationKind::ReplicaMismatch.because(detail));
     }
     Ok(found.remove(0))
@@ -53,8 +54,10 @@ fn locate(partition: PartitionId, log_dirs: &[PathBuf]) -> Result<PathBuf, Viola
 fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
     let segments = crate::damage::files(directory, ".log")?;
     let base_offset = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok().map(Offset);
-    let start =
-        segments.first().map_or(Some(Offset::ZERO), base_offset).context("a base offset")?;
+    let start = segments
+        .first()
+        .map_or(Some(Offset::ZERO), base_offset)
+        .context("no base offset in the segment name")?;
     let source = directory.display().to_string();
     let mut read = empty_read(partition, source, Isolation::ReadUncommitted, start);
     let mut batches = BTreeMap::new();
@@ -65,7 +68,8 @@ fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
     Ok(Replica { read, batches })
 }
 
-/// Compares whole batches, including leader epochs and transaction markers, in the range that both replicas have.
+/// Compares entire batches, including leader epochs and transaction markers, in the offset range common to both
+/// replicas.
 fn compare(one: &Replica, other: &Replica) -> Result<(), Violation> {
     let start = one.read.range.start.max(other.read.range.start);
     let end = one.read.range.end.min(other.read.range.end).max(start);

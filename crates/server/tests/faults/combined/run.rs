@@ -1,5 +1,5 @@
-//! Executes one plan: for each phase the clients and the fault schedule, then recovery and a full check; at the end a
-//! clean shutdown and the check of the files.
+//! Executes one plan. Each phase runs the clients and the fault schedule, followed by recovery and a full check; the
+//! run ends with a clean shutdown and a check of the segment files.
 //!
 //! Everything here runs on the test's thread, which owns the nodes. Every wait also watches for violations.
 
@@ -36,7 +36,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Run {
-    // Fields are dropped in this order: clients end before the nodes.
+    // Fields are dropped in this order: the clients stop before the nodes.
     runtime: Runtime,
     injector: Injector,
     pub(super) nodes: Nodes,
@@ -112,7 +112,7 @@ impl Run {
         self.watch_until(step.delay, |_| false).map(drop)
     }
 
-    /// Requires, without restarting any node, that the cluster becomes healthy and has all records.
+    /// Checks that the cluster becomes healthy and has all records, without restarting any node.
     fn recover(&mut self) -> Result<Vec<Assignment>> {
         let (context, mut random) = (self.context.clone(), Random::new(self.random.bits()));
         let started = Instant::now();
@@ -127,7 +127,7 @@ impl Run {
         let recovery_ms = u64::try_from(started.elapsed().as_millis())?;
         let longest = context.counter("longest_recovery_ms").max(recovery_ms);
         context.set_counter("longest_recovery_ms", usize::try_from(longest)?);
-        // Each move takes many syncs, so on a busy disk the timeout applies to one move and not to all.
+        // Each move takes many syncs, so on a busy disk the timeout applies per move.
         let mut moves = usize::MAX;
         while 0 < moves {
             moves = self
@@ -163,7 +163,7 @@ impl Run {
         Ok(bulk)
     }
 
-    /// A ballast takes most of the free space, and the bulk topic the rest.
+    /// A ballast file takes most of the free space, and the bulk topic takes the rest.
     fn fill_disk(&mut self, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
         context.log(format!("{reclaim:?}: filling disk {}", bulk.disk));
@@ -177,7 +177,7 @@ impl Run {
     /// The remedy must free the space, and the cluster must recover, while the ballast is still there.
     fn reclaim_space(&mut self, phase: &Phase, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
-        // Otherwise the remedy could live on what rejected appends, compaction and retention have left free.
+        // Otherwise the remedy could rely on space left free by rejected appends, compaction and retention.
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
         self.retry("changing configs on a full disk", async || {
             reclaim::change_configs(&context).await
@@ -249,7 +249,7 @@ impl Run {
         self.watch_until(PROGRESS_TIMEOUT, |run| before < acknowledged(run)).map(drop)
     }
 
-    /// Repeats an attempt until it succeeds. After the timeout its last error is a violation.
+    /// Retries until an attempt succeeds. After the timeout, the last error becomes a violation.
     fn retry<T>(&mut self, stage: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         self.context.log(stage);
         let deadline = Instant::now() + RECOVERY_TIMEOUT;

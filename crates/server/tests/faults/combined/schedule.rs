@@ -1,7 +1,7 @@
-//! Draws the steps of a phase: faults that begin and end in any order and overlap, under a changing load.
+//! Draws the steps of a phase: overlapping faults that begin and end in any order, under a changing load.
 //!
-//! Every fault ends within its phase, and the cluster must recover fully before the next phase. So replicas are
-//! destroyed on at most one broker per phase.
+//! Every fault ends within its phase, and the cluster must recover fully before the next phase. Replicas can therefore
+//! be destroyed on one broker per phase, but no more.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use ottla_types::NodeId;
 use super::feature::Feature;
 use super::plan::Plan;
 
-/// No further fault begins while so many are active.
+/// The maximum number of faults that are active at once.
 const MAX_ACTIVE: usize = 3;
 
-/// A phase draws its loads from one of these, and begins with the first. A steady concurrent load would keep
-/// overwriting the state that a broker leaves behind at the end of one.
+/// A phase draws its loads from one of these mixes, starting with the mix's first load. A steady concurrent load would
+/// keep overwriting the state that a broker is left in when such a load ends.
 const LOAD_MIXES: [&[Load]; 3] = [
     &[Load::Burst, Load::Burst, Load::Wide],
     &[Load::Wide, Load::Burst, Load::Serial, Load::Idle],
@@ -66,7 +66,7 @@ pub(super) enum Action {
     Wait,
 }
 
-/// How producers write. Group commit, segment rolls and the cleaner behave differently under each.
+/// The producers' write pattern. Group commit, segment rolls and the cleaner behave differently under each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
     /// Concurrent requests with many partitions each.
@@ -82,7 +82,7 @@ pub(super) enum Load {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// The nodes go down together and restart one by one; `tampering` applies to the first meanwhile.
+    /// The nodes go down together and restart one by one; `tampering` is applied to the first node while it is down.
     Outage {
         nodes: Vec<NodeId>,
         shutdown: Shutdown,
@@ -99,7 +99,7 @@ pub(super) enum Fault {
         node: NodeId,
         sync_delay: Duration,
     },
-    /// With `keeps_filling`, space that the node frees is taken as well.
+    /// With `keeps_filling`, any space that the node frees is consumed as well.
     FullDisk {
         node: NodeId,
         disk: usize,
@@ -120,7 +120,7 @@ pub(super) enum Shutdown {
     PowerCut,
 }
 
-/// What an operator does to the files of a stopped broker.
+/// An operator's change to the files of a stopped broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tampering {
     RemovePartitions,
@@ -229,7 +229,7 @@ struct PhaseDraw<'a> {
     random: &'a mut Random,
     /// The only broker that may lose replicas in this phase.
     victim: NodeId,
-    /// The node of the previous fault, which the next one often hits too.
+    /// The target of the previous fault, which the next fault often hits too.
     focus: NodeId,
     loads: Vec<Load>,
     load: Load,

@@ -1,4 +1,4 @@
-//! What an operator does to the log directories of a stopped broker. The metadata log is never touched.
+//! Operator changes to the log directories of a stopped broker. The metadata log is never touched.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -81,7 +81,7 @@ fn move_behind_link(partition: &Path, parent: &Path) -> Result<()> {
     // Each gets its own parent, because two log directories may have a partition directory of the same name.
     let parent = parent.join(std::fs::read_dir(parent).map_or(0, Iterator::count).to_string());
     std::fs::create_dir_all(&parent)?;
-    let target = parent.join(partition.file_name().context("a directory name")?);
+    let target = parent.join(partition.file_name().context("no directory name")?);
     // Unlike a rename, `mv` works across file systems.
     let status = Command::new("mv").arg(partition).arg(&target).status()?;
     ensure!(status.success(), "mv {} failed", partition.display());

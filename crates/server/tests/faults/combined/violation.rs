@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Class of a violation; a campaign reports the time to the first of each.
+/// The kind of a violation; a campaign reports the time to the first violation of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ViolationKind {
     /// A committed record is missing, and neither compaction nor deletion explains it.
@@ -21,21 +21,21 @@ pub(super) enum ViolationKind {
     OffsetConflict,
     /// Offsets in a read do not increase, or an idempotent producer's records are out of order.
     Reordering,
-    /// A `read_committed` consumer got a record of an open or aborted transaction.
+    /// A `read_committed` consumer received a record from an open or aborted transaction.
     UncommittedRead,
     /// Compaction removed a tombstone, but kept an older record with its key.
     ResurrectedKey,
-    /// A share consumer got a record again after its acceptance was confirmed.
+    /// A share consumer received a record again after its acceptance was confirmed.
     Redelivery,
-    /// A share group never got a committed record.
+    /// A share group never received a committed record.
     UndeliveredRecord,
     /// A batch in a Fetch response or in a segment cannot be parsed, or fails its CRC.
     CorruptBatch,
     /// The replicas of a partition differ on disk.
     ReplicaMismatch,
-    /// A producer got an error that is not retriable.
+    /// A producer received a non-retriable error.
     FatalProduceError,
-    /// A node exited by itself, panicked, or failed to shut down cleanly.
+    /// A node exited unexpectedly, panicked, or failed to shut down cleanly.
     NodeExit,
     /// The cluster did not become readable, writable and fully replicated in time.
     Unavailable,

@@ -1,7 +1,8 @@
 //! A share consumer: it fetches from the partition leaders, and accepts, releases, rejects or renews each record.
 //!
-//! While there are faults it also shuts down, crashes, and stalls past its locks and its session. It acknowledges
-//! records however long ago it got them, so the leaders have to reject what it no longer holds.
+//! During the fault phase it also shuts down, crashes, and stalls past its lock and session timeouts. It acknowledges
+//! records no matter how long ago it acquired them, so leaders must reject acknowledgements of records that it no
+//! longer holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +33,8 @@ const POISON_INTERVAL: u64 = 41;
 pub(crate) enum Lifetime {
     /// For the whole run.
     Permanent,
-    /// Its consumers soon move on to a new group, so that share-partitions are initialized under all kinds of faults.
+    /// The consumers regularly switch to a new group, so that share-partitions are initialized under all kinds of
+    /// faults.
     Temporary,
 }
 
@@ -53,9 +55,9 @@ pub(crate) struct ShareConsumer {
     lifetime: Lifetime,
     pub(in crate::cluster) coordinator: CoordinatorConnection,
     membership: Membership,
-    /// By the index of the broker.
+    /// The share sessions, keyed by broker index.
     sessions: BTreeMap<usize, ClientSession>,
-    /// The last number of a request, connection or restart.
+    /// The last id used for a request, connection or restart.
     last_number: u64,
 }
 
@@ -64,9 +66,9 @@ pub(crate) struct ShareConsumer {
 struct ClientSession {
     connection: Option<u64>,
     next_epoch: i32,
-    /// Number and deadline of the request in flight.
+    /// The id and deadline of the request in flight.
     in_flight: Option<(u64, MonoTime)>,
-    /// Records that it has fetched and not acknowledged.
+    /// Records that have been fetched but not acknowledged.
     records: BTreeSet<(Partition, Offset)>,
 }
 
@@ -83,7 +85,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Takes one step; returns the milliseconds until the next.
+    /// Runs one step; returns the delay until the next one, in milliseconds.
     pub(crate) fn step(&mut self, cx: &mut ClientContext<'_>) -> u64 {
         let has_moved_on = self.lifetime.group_at(cx.now) != self.membership.group;
         if has_moved_on || cx.fault_once_in(100) {
@@ -154,7 +156,8 @@ impl ShareConsumer {
     ) {
         let number = self.next_number();
         let session = self.sessions.entry(broker).or_default();
-        let unique = u64::try_from(self.address).expect("a few clients") << 32 | number;
+        let unique =
+            u64::try_from(self.address).expect("a client address fits in u64") << 32 | number;
         let connection = *session.connection.get_or_insert(unique);
         let session_epoch = if partitions.is_empty() { FINAL_EPOCH } else { session.next_epoch };
         let acks = match session.next_epoch {
@@ -214,7 +217,7 @@ impl ClientSession {
         }
     }
 
-    /// Decides what to acknowledge now. It keeps the records that it renews or has not finished.
+    /// Chooses the acknowledgements to send now. Records that are renewed or still being processed are kept.
     fn process_records(&mut self, cx: &mut ClientContext<'_>) -> BTreeMap<Partition, Acks> {
         let (mut all, is_slow) = (BTreeMap::<_, Acks>::new(), cx.fault_once_in(5));
         self.records.retain(|(partition, offset)| {

@@ -11,7 +11,7 @@ use crate::cluster::{Message, Out, Terms};
 use crate::event::{BrokerEvent, Event};
 use crate::group_event::ShareEvent;
 
-/// The topic of the coordinator's records, with one partition.
+/// The single-partition topic that stores the coordinator's records.
 pub(crate) const SHARE_STATE: &str = "__share_group_state";
 
 impl Kind for ShareShard {
@@ -55,7 +55,7 @@ impl ShareBroker {
         let is_known = topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition));
         match self.coordinator.as_mut().filter(|_| is_known) {
             Some(coordinator) => coordinator.ask(from, number, (key, ask), cx.now),
-            // For an unknown partition a real broker returns another error, which is retried just the same.
+            // For an unknown partition a real broker returns a different error, which is also retried.
             None => {
                 let result = Err(ShareError::NotCoordinator);
                 cx.send(from, ShareMessage::StateResponse { number, result });

@@ -1,4 +1,4 @@
-//! A share-partition leader's write to the dead-letter topic (KIP-1191). The records only name their source offsets.
+//! A share-partition leader's write to the dead-letter topic (KIP-1191). The records contain only their source offsets.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl DeadLetterWrite {
         for offset in offsets.iter().flat_map(|range| range.start.0..range.end.0) {
             batch.push_pair(cx.now.wall.timestamp(), None, Some(&offset.to_be_bytes()));
         }
-        let records = batch.build().expect("a small batch");
+        let records = batch.build().expect("the batch is small");
         let (from, number) = (cx.at, cx.next_number());
         let topic = cx.image.topic(DEAD_LETTERS);
         if let Some((topic, leader)) = topic.zip(leader_of(cx.image, DEAD_LETTERS)) {

@@ -1,6 +1,7 @@
-//! ShareFetch at a broker: share sessions, acknowledgements and acquisition, in the order of the real handler.
+//! ShareFetch handling on a broker: share sessions, acknowledgements and acquisition, in the same order as the real
+//! handler.
 //!
-//! A ShareAcknowledge is a fetch without partitions here. Every request lists all partitions of its session.
+//! A ShareAcknowledge is modelled as a fetch without partitions. Every request lists all partitions of its session.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,7 +43,7 @@ impl FetchRequest {
     }
 }
 
-/// The acquired records, or the session's error. Members do not act on the errors of single partitions.
+/// The acquired records, or a session error. Members ignore per-partition errors.
 pub(super) type FetchResponse = Result<Vec<(Partition, Range<Offset>)>, ErrorCode>;
 
 /// A share session.
@@ -123,7 +124,9 @@ impl ShareBroker {
             let Some(leader) = self.leaders.get_mut(&request.key(*partition)) else { continue };
             for acquired in leader.acquire(&request.session.1, request.mode, left, cx) {
                 let count = acquired.offsets.end.since(acquired.offsets.start);
-                left = left.saturating_sub(u32::try_from(count).expect("a short read"));
+                left = left.saturating_sub(
+                    u32::try_from(count).expect("the record count of one read fits in u32"),
+                );
                 records.push((*partition, acquired.offsets));
             }
             if left == 0 {

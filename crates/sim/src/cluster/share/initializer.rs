@@ -1,5 +1,5 @@
-//! The initialization of share-partitions, which a heartbeat's response asks of the group coordinator's broker. It
-//! follows `ShareHandle::initialize`.
+//! Share-partition initialization, which the group coordinator's broker performs when a heartbeat response requests it.
+//! Mirrors `ShareHandle::initialize`.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::cluster::{Out, Step};
 use crate::event::Event;
 use crate::group_event::ShareEvent;
 
-/// Reports the assignment in a heartbeat's response, and starts the initialization that it asks for.
+/// Reports the assignment in a heartbeat response, and starts any initialization that the response requests.
 pub(crate) fn observe_heartbeat(
     group: &GroupId,
     response: &ShareResponse,
@@ -35,7 +35,7 @@ pub(crate) fn observe_heartbeat(
     }
 }
 
-/// One initialization that is in progress.
+/// An initialization in progress.
 pub(super) struct Initializer {
     group: GroupId,
     work: StateWork,
@@ -76,7 +76,8 @@ impl Initializer {
         });
     }
 
-    /// Sends the requests that are due. At the end it reports to this broker's group coordinator, if it has one.
+    /// Sends the requests that are due. When it finishes, it reports the result to this broker's group coordinator, if
+    /// there is one.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> ControlFlow<()> {
         if !self.calls.is_empty() && cx.now.mono < self.deadline {
             self.calls.iter_mut().for_each(|call| call.poll(cx));

@@ -1,6 +1,6 @@
-//! One share-partition at its leader: the real [`SharePartition`], and the reads and writes of its state.
+//! The leader of one share-partition: the real [`SharePartition`], and the reads and writes of its state.
 //!
-//! It follows `queue.rs` and `task.rs` of `ottla_coordinators::share`: one write is in flight at a time and is retried
+//! It mirrors `queue.rs` and `task.rs` of `ottla_coordinators::share`: one write is in flight at a time and is retried
 //! unchanged, and locks expire only between writes.
 
 use std::ops::Range;
@@ -17,7 +17,7 @@ use super::state_call::{BACKOFF_MAX, StateCall};
 use crate::cluster::replica::{Replica, identities};
 use crate::group_event::{LeaderEvent, ShareEvent};
 
-/// Most bytes of one read: few, so that reads often end before the wanted offsets do.
+/// The maximum size of one read; small, so that reads often end before the requested range does.
 const READ_BYTES: usize = 2_000;
 
 /// Acknowledgements for one partition, in offset order.
@@ -26,7 +26,7 @@ pub(super) type Acks = Vec<(Range<Offset>, Ack)>;
 /// The leader of one share-partition.
 pub(super) struct Leader {
     key: ShareKey,
-    /// The leader epoch in which it was created.
+    /// The leader epoch in which this leader was created.
     epoch: LeaderEpoch,
     phase: Phase,
 }
@@ -66,7 +66,7 @@ impl Leader {
         self.epoch
     }
 
-    /// Whether it may be dropped once its group has no session on this broker.
+    /// Whether this leader may be dropped once its group has no session on this broker.
     pub(super) fn is_idle(&self) -> bool {
         match &self.phase {
             Phase::Reading(call) | Phase::WritingStart { call, .. } => !call.is_in_flight(),
@@ -118,7 +118,7 @@ impl Leader {
         self.report_progress(cx);
     }
 
-    /// Stores the start offset of `share.auto.offset.reset` before the first delivery.
+    /// Chooses the start offset according to `share.auto.offset.reset`, and stores it before the first delivery.
     fn choose_start(&mut self, cx: &mut Context<'_>) {
         let (now, earliest) = (cx.now.mono, cx.settings.starts_at_earliest);
         let Phase::ChoosingStart { stored, retry_at } = &mut self.phase else { return };
@@ -138,7 +138,7 @@ impl Leader {
         self.phase = Phase::WritingStart { stored: std::mem::take(stored), call };
     }
 
-    /// Handles a response of the share coordinator, which may be for another leader. After an error the caller drops
+    /// Handles a share coordinator response, which may be meant for another leader. After an error the caller drops
     /// this leader.
     pub(super) fn handle_response(
         &mut self,
@@ -169,7 +169,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Archives the records of a dead-letter write that has succeeded, if it is this leader's.
+    /// Archives the records of a successful dead-letter write, if this leader sent it.
     pub(super) fn complete_dead_letters(&mut self, number: u64, cx: &mut Context<'_>) {
         let Phase::Active(active) = &mut self.phase else { return };
         let Some(write) = active.dead_letters.take_if(|it| it.number == number) else { return };
@@ -180,7 +180,7 @@ impl Leader {
         self.report_progress(cx);
     }
 
-    /// Locks the next records for a member; there may be none.
+    /// Acquires the next records for a member; there may be none.
     pub(super) fn acquire(
         &mut self,
         member: &Member,
@@ -212,7 +212,7 @@ impl Leader {
         acquired
     }
 
-    /// Applies all acknowledgements or none. They delay the response with this id until they are stored.
+    /// Applies all acknowledgements or none. The response with this id is delayed until they are stored.
     pub(super) fn acknowledge(
         &mut self,
         member: &Member,
@@ -274,7 +274,7 @@ impl Phase {
     }
 }
 
-/// Reads the committed batches that have the wanted offsets; returns where they end, or `None` if there are none.
+/// Reads the committed batches that overlap the range; returns their end offset, or `None` if there are none.
 fn read_batches(replica: &mut Replica, wanted: &Range<Offset>) -> Option<Offset> {
     let high_watermark = replica.high_watermark();
     if high_watermark <= wanted.start {

@@ -13,13 +13,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// A request to the share coordinator that is not complete.
+/// A pending request to the share coordinator.
 pub(super) struct StateCall {
     pub(super) key: ShareKey,
     ask: Ask,
-    /// Number of the attempt in flight.
+    /// The request id of the attempt in flight.
     attempt: Option<u64>,
-    /// When that attempt times out, or else when the next one is sent.
+    /// When the attempt in flight times out or, if there is none, when the next one is sent.
     deadline: MonoTime,
     backoff: Duration,
 }

@@ -1,8 +1,8 @@
-//! A stream thread: it sends heartbeats, starts assigned tasks at once, revokes tasks after a delay, restores state,
-//! and commits offsets for its active tasks.
+//! A stream thread: it sends heartbeats, starts assigned tasks immediately, revokes tasks after a delay, restores
+//! state, and commits offsets for its active tasks.
 //!
-//! While there are faults it also shuts down, crashes, stalls past its session, and takes longer than its rebalance
-//! timeout to revoke tasks.
+//! During the fault phase it also shuts down, crashes, stalls past its session timeout, and takes longer than its
+//! rebalance timeout to revoke tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,16 +36,16 @@ pub(crate) struct StreamsMember {
     state: MemberState,
 }
 
-/// What a thread loses when it restarts or is fenced.
+/// The state that a thread loses when it restarts or is fenced.
 #[derive(Debug, Default)]
 struct MemberState {
     epoch: Epoch,
     /// The last assignment from the coordinator.
     assigned: Tasks,
-    /// The assigned tasks, and those that it has not revoked yet.
+    /// The assigned tasks, plus any that have not been revoked yet.
     owned: Tasks,
     revoke_at: Option<MonoTime>,
-    /// As Java's client does, it lists its tasks only when they have changed, and after a failed heartbeat.
+    /// Like the Java client, a thread reports its tasks only when they have changed and after a failed heartbeat.
     last_reported: Option<Tasks>,
     /// The changelog offset of each task.
     restored: BTreeMap<Task, i64>,
@@ -66,7 +66,7 @@ impl StreamsMember {
         TaskOwner { member: self.id(), process: self.process, tasks: self.state.owned.clone() }
     }
 
-    /// Takes one step; returns the milliseconds until the next.
+    /// Runs one step; returns the delay until the next one, in milliseconds.
     pub(crate) fn step(&mut self, cx: &mut ClientContext<'_>) -> u64 {
         if cx.fault_once_in(150) {
             self.restart(cx);
@@ -160,7 +160,7 @@ impl StreamsMember {
         match response {
             // If the member is fenced, its next heartbeat fails too.
             Response::OffsetCommit(_) => {}
-            // This is for the thread's previous member id.
+            // This response belongs to the thread's previous member id.
             Response::Streams(Ok(StreamsResponse::Heartbeat(it))) if it.epoch == Epoch::LEFT => {}
             Response::Streams(Ok(StreamsResponse::Heartbeat(response))) => {
                 (state.epoch, state.next_heartbeat) =

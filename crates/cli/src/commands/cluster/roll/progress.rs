@@ -1,4 +1,4 @@
-//! The file in which a roll notes the nodes that it has restarted.
+//! The state file that records which nodes a rolling restart has completed.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -14,12 +14,12 @@ const VERSION: u32 = 1;
 pub(super) struct Progress {
     version: u32,
     cluster_id: String,
-    /// In the order of their restarts.
+    /// IDs of the restarted nodes, in restart order.
     pub(super) done: Vec<u32>,
 }
 
 impl Progress {
-    /// Without a file no node is done.
+    /// Reads the state file; a missing file means that no node has been restarted.
     pub(super) fn read(path: &Path, cluster_id: String) -> Result<Self, Failure> {
         let bytes = match std::fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -30,18 +30,21 @@ impl Progress {
         let text = ottla_console::text_of(&bytes).map_err(|error| unusable(path, error))?;
         let found: Self = serde_json::from_str(&text).map_err(|error| unusable(path, error))?;
         if VERSION < found.version {
-            return Err(unusable(path, "a newer release wrote it, and can finish its roll"));
+            return Err(unusable(
+                path,
+                "it was written by a newer release; finish the roll with that release",
+            ));
         }
         if found.cluster_id != cluster_id {
             return Err(unusable(
                 path,
-                format!("it is of a roll of the cluster {}", found.cluster_id),
+                format!("it belongs to a roll of cluster {}", found.cluster_id),
             ));
         }
         Ok(found)
     }
 
-    /// Replaces the file as a whole.
+    /// Replaces the file atomically.
     pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string(self).map_err(|error| unusable(path, error))?;
         let beside = path.with_added_extension("tmp");
@@ -55,6 +58,6 @@ impl Progress {
 }
 
 fn unusable(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Conflict, format!("{} cannot be used: {why}", path.display()))
-        .with_hint("--state names another file; with a new one the roll begins at the first node.")
+    Failure::new(Exit::Conflict, format!("cannot use state file {}: {why}", path.display()))
+        .with_hint("Use --state to choose another file; with a new file, the roll starts from the first node.")
 }

@@ -1,4 +1,4 @@
-//! Whether a cluster can spare a node: at all, and now.
+//! Checks whether a cluster can tolerate a node restart, both in general and right now.
 
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
 use ottla_console::counted;
@@ -8,7 +8,7 @@ use super::super::health::{min_isr, shortened};
 use super::super::nodes::Member;
 use crate::commands::partition::{is_healthy, reassignments};
 
-/// What stands still during a restart even if all replicas are in sync.
+/// Describes what becomes unavailable during a restart even when all replicas are in sync.
 pub(super) async fn downtime(
     admin: &Admin,
     nodes: &[Member],
@@ -22,11 +22,12 @@ pub(super) async fn downtime(
     }
     let voters = nodes.iter().filter(|node| node.is_voter).count();
     let reasons = [
-        (voters < 3)
-            .then(|| format!("a quorum of {} cannot spare one", counted(voters, "controller"))),
+        (voters < 3).then(|| {
+            format!("a quorum of {} cannot tolerate the loss of one", counted(voters, "controller"))
+        }),
         (!tight.is_empty()).then(|| {
             format!(
-                "these topics have no replica to spare beyond min.insync.replicas: {}",
+                "these topics have no more replicas than min.insync.replicas: {}",
                 shortened(&tight)
             )
         }),
@@ -34,7 +35,8 @@ pub(super) async fn downtime(
     Ok(reasons.into_iter().flatten().reduce(|one, other| format!("{one}, and {other}")))
 }
 
-/// Says why no node may be restarted now. Calls of one wait share `since`, the leader's time at the first of them.
+/// Fails with the reason if it is not safe to restart a node now. All calls within one wait share `since`, the leader's
+/// time at the first call.
 pub(super) async fn check(admin: &Admin, since: &mut Option<Timestamp>) -> Result<(), String> {
     let said = |error: ClientError| error.to_string();
     check_quorum(&admin.describe_quorum().await.map_err(said)?, since)?;
@@ -60,11 +62,12 @@ pub(super) async fn check(admin: &Admin, since: &mut Option<Timestamp>) -> Resul
     }
 }
 
-/// Every voter must have caught up since the wait began: a controller that has just stopped was caught up a moment ago too.
+/// Every voter must have caught up since the wait began, because a controller that has just stopped still looks
+/// recently caught up.
 fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
-    // The clock of a new leader may be behind.
+    // A new leader's clock may be behind the old leader's.
     let since = *since.insert(since.map_or(now, |since| since.min(now)));
     let mut others = quorum.voters.iter().filter(|voter| Some(voter.id) != quorum.leader);
     match others.find(|voter| voter.last_caught_up.is_none_or(|time| time < since)) {

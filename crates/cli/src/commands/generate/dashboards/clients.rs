@@ -1,4 +1,4 @@
-//! Requests of clients, their duration and their errors.
+//! Client request rates, latencies and errors.
 
 use ottla_metrics::table::*;
 
@@ -7,7 +7,7 @@ use crate::commands::generate::dashboard::{Dashboard, Panel, Row, query};
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "clients",
     title: "Ottla: clients and requests",
-    about: "Requests of clients, their duration and their errors.",
+    about: "Client request rates, latencies and errors.",
     choice: None,
     rows: &[
         Row { title: "Connections", panels: CONNECTIONS },
@@ -21,15 +21,15 @@ static CONNECTIONS: &[Panel] = &[
     Panel::lines(
         "Open connections",
         "short",
-        "Uneven: clients know only some of the brokers. Growing steadily: a client opens new connections \
-        without closing old ones.",
+        "An uneven distribution means that clients connect to only some of the brokers. Steady growth means \
+         that a client is leaking connections.",
         &[query("{{instance}}", "sum by (instance) (%)", &[&CONNECTION_COUNT])],
     ),
     Panel::lines(
         "Connections opened and closed",
         "cps",
-        "Many per second: clients connect for each record, or are refused and retry. With TLS this \
-        uses much CPU time.",
+        "A high rate means that clients connect for each record, or are rejected and retry. With TLS this is \
+         CPU-intensive.",
         &[
             query(
                 "{{instance}} opened",
@@ -46,7 +46,8 @@ static CONNECTIONS: &[Panel] = &[
     Panel::lines(
         "Authentications",
         "cps",
-        "Failures: a client has outdated credentials, or someone is guessing passwords. The node's log names the user.",
+        "Failures mean that a client has outdated credentials, or that someone is guessing passwords. The \
+         node's log names the user.",
         &[
             query(
                 "{{listener}} successful",
@@ -66,9 +67,9 @@ static CONNECTIONS: &[Panel] = &[
         ],
     ),
     Panel::lines(
-        "Clients that send their own metrics",
+        "Clients pushing metrics",
         "short",
-        "Clients that match a subscription of kafka-client-metrics; their metrics are at /metrics.",
+        "Clients that match a kafka-client-metrics subscription; their metrics are exposed at /metrics.",
         &[query("{{instance}}", "%", &[&CLIENT_INSTANCES])],
     ),
 ];
@@ -77,16 +78,15 @@ static REQUESTS: &[Panel] = &[
     Panel::lines(
         "Requests",
         "reqps",
-        "By type. Very many small Produce requests: let producers wait a moment for more records \
-         (linger.ms).",
+        "Request rate by type. If there are many small Produce requests, increase linger.ms so that producers \
+         batch more.",
         &[query("{{request}}", "sum by (request) (rate(%[$__rate_interval]))", &[&REQUESTS_TOTAL])],
     ),
     Panel::lines(
         "Errors",
         "cps",
-        "By type of request and error. NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR and \
-        REBALANCE_IN_PROGRESS are normal for a short time; if errors persist, look at the \
-         client.",
+        "Error rate by request type and error code. NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR and \
+         REBALANCE_IN_PROGRESS are normal for a short time; if errors persist, check the client.",
         &[query(
             "{{request}} {{error}}",
             "sum by (request, error) (rate(%{error!='NONE'}[$__rate_interval]))",
@@ -94,9 +94,9 @@ static REQUESTS: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Size of requests",
+        "Request size",
         "bytes",
-        "Mean size by type of request.",
+        "Mean size by request type.",
         &[query(
             "{{request}}",
             "sum by (request) (rate(%_sum[$__rate_interval])) / \
@@ -108,28 +108,29 @@ static REQUESTS: &[Panel] = &[
 
 static TIME: &[Panel] = &[
     Panel::lines(
-        "Slowest writes",
+        "Produce latency (p99)",
         "ms",
-        "99th percentile of the time of a Produce request. It includes a sync to disk and, \
-        with acks=all, the wait for the slowest in-sync follower: the next panel shows the parts.",
+        "99th percentile of the total time of Produce requests. Includes the fsync and, with acks=all, the wait \
+         for the slowest in-sync follower; the next panel shows a breakdown.",
         &[query("{{instance}}", "%{request='Produce',quantile='0.99'}", &[&TOTAL_TIME])],
     ),
     Panel::lines(
-        "Parts of a write",
+        "Produce latency breakdown",
         "ms",
-        "Mean times. If the work in the node takes long, its CPU is busy; if waiting does, disk or followers are slow.",
+        "Mean time per phase. Long processing time means that the node's CPU is busy; long remote time means \
+         that the disk or the followers are slow.",
         &[
-            query("waits to begin", PART, &[&QUEUE_TIME, &QUEUE_TIME]),
+            query("request queue", PART, &[&QUEUE_TIME, &QUEUE_TIME]),
             query("works", PART, &[&LOCAL_TIME, &LOCAL_TIME]),
-            query("waits for disk and followers", PART, &[&REMOTE_TIME, &REMOTE_TIME]),
-            query("throttled by quotas", PART, &[&THROTTLE_TIME, &THROTTLE_TIME]),
+            query("remote (disk and followers)", PART, &[&REMOTE_TIME, &REMOTE_TIME]),
+            query("quota throttling", PART, &[&THROTTLE_TIME, &THROTTLE_TIME]),
         ],
     ),
     Panel::lines(
-        "Slowest reads",
+        "Consumer fetch latency (p99)",
         "ms",
-        "99th percentile of the time of a consumer's Fetch request. Up to fetch.max.wait.ms is normal: \
-        the request waits for new records.",
+        "99th percentile of the total time of consumer Fetch requests. Values up to fetch.max.wait.ms are \
+         normal, because the request waits for new records.",
         &[query("{{instance}}", "%{request='FetchConsumer',quantile='0.99'}", &[&TOTAL_TIME])],
     ),
 ];
@@ -139,10 +140,10 @@ const PART: &str = "sum(rate(%_sum{request='Produce'}[$__rate_interval])) / \
 
 static LIMITS: &[Panel] = &[
     Panel::lines(
-        "Quotas in use",
+        "Quota utilization",
         "percentunit",
-        "Used share of the quotas of clients. At 1 clients are throttled: as intended, or because the quota \
-        is too small. `ottla quota top` shows the details.",
+        "Fraction of each client quota in use. At 100% the client is throttled, either as intended or because \
+         the quota is too low. `ottla quota top` shows the details.",
         &[query(
             "{{resource}} {{user}} {{clientId}}",
             "max by (resource, user, clientId) (%)",
@@ -150,17 +151,17 @@ static LIMITS: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Throttled by quotas",
+        "Throttle time (p99)",
         "ms",
-        "99th percentile of the throttle time, by type of request. Above 0 a quota limits clients: `ottla quota \
-        list` shows all quotas.",
+        "99th percentile of the throttle time, by request type. A value above 0 means that a quota is limiting \
+         clients; `ottla quota list` shows all quotas.",
         &[query("{{request}}", "max by (request) (%{quantile='0.99'})", &[&THROTTLE_TIME])],
     ),
     Panel::lines(
-        "Memory for requests",
+        "Request memory pool usage",
         "percentunit",
-        "Used share of the memory for requests of all connections. Near 1, the node reads no more requests \
-        until others are done.",
+        "Fraction of the request memory pool in use, across all connections. Near 100%, the node stops reading \
+         requests until others complete.",
         &[query(
             "{{instance}}",
             "% / (% + %)",
@@ -168,9 +169,9 @@ static LIMITS: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Requests that wait",
+        "Purgatory size",
         "short",
-        "Produce waits for followers, Fetch for new records.",
+        "Delayed requests: Produce waits for followers, Fetch for new records.",
         &[query("{{instance}} {{delayedOperation}}", "%", &[&PURGATORY_SIZE])],
     ),
 ];

@@ -1,4 +1,4 @@
-//! State of the cluster, and distribution of its load.
+//! Cluster health and load distribution.
 
 use ottla_metrics::table::*;
 
@@ -7,7 +7,7 @@ use crate::commands::generate::dashboard::{Dashboard, Good, Panel, Row, query};
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "cluster",
     title: "Ottla: cluster",
-    about: "State of the cluster. `ottla cluster health` explains what is red here.",
+    about: "Cluster health. Run `ottla cluster health` to explain anything shown in red.",
     choice: None,
     rows: &[
         Row { title: "Health", panels: HEALTH },
@@ -21,53 +21,53 @@ static HEALTH: &[Panel] = &[
     Panel::number(
         "Active controllers",
         Good::Only(1.0),
-        "0: no majority of controllers is up, so nothing can be created or moved. Start the \
-         controllers that are down; `ottla quorum describe` names them.",
+        "0 means that a majority of the controllers is down, so topics cannot be created and partitions cannot \
+         be reassigned. Start the controllers that are down; `ottla quorum describe` lists them.",
         &[query("", "sum(%)", &[&ACTIVE_CONTROLLERS])],
     ),
     Panel::number(
         "Fenced brokers",
         Good::Below(1.0),
-        "Registered brokers that send no heartbeats to the controller. Start them, or remove a broker that \
-        is gone for good with `ottla broker unregister`.",
+        "Registered brokers that are not sending heartbeats to the controller. Start them, or use `ottla broker \
+         unregister` to remove a broker that is gone for good.",
         &[query("", "max(%)", &[&FENCED_BROKERS])],
     ),
     Panel::number(
-        "Partitions without a leader",
+        "Offline partitions",
         Good::Below(1.0),
-        "Clients cannot read or write these. `ottla cluster health` names them and the brokers that have \
-         their records.",
+        "Partitions without a leader, which clients cannot produce to or consume from. `ottla cluster health` \
+         lists them and the brokers that hold their records.",
         &[query("", "max(%)", &[&OFFLINE_PARTITIONS])],
     ),
     Panel::number(
         "Partitions below min.insync.replicas",
         Good::Below(1.0),
-        "They refuse writes with acks=all until more replicas have caught up. Look for a node that is \
+        "These partitions reject writes with acks=all until more replicas catch up. Look for a node that is \
          down or slow.",
         &[query("", "sum(%)", &[&UNDER_MIN_ISR])],
     ),
     Panel::number(
         "Under-replicated partitions",
         Good::Below(1.0),
-        "Some replicas are not in sync. Normal for some minutes after a restart; if it persists, a node is \
-         down or cannot follow.",
+        "Partitions with out-of-sync replicas. Normal for a few minutes after a restart; if it persists, a node \
+         is down or cannot keep up.",
         &[query("", "sum(%)", &[&UNDER_REPLICATED_PARTITIONS])],
     ),
     Panel::number(
-        "Failed log directories",
+        "Offline log directories",
         Good::Below(1.0),
-        "A disk has failed, and its replicas are offline. `ottla cluster log-dirs` shows which; replace it \
-         and start the node again.",
+        "A disk has failed and its replicas are offline. Find it with `ottla cluster log-dirs`, replace it and \
+         restart the node.",
         &[query("", "sum(%)", &[&OFFLINE_LOG_DIRECTORIES])],
     ),
 ];
 
 static LOAD: &[Panel] = &[
     Panel::lines(
-        "Records written",
+        "Records in",
         "cps",
-        "Records per second that producers write to each node. A node far above the others leads the \
-        busy partitions: spread them with `ottla partition elect` or `ottla partition move`.",
+        "Records produced per second to each node. A node far above the others leads the busiest partitions: \
+         rebalance them with `ottla partition elect` or `ottla partition move`.",
         &[query(
             "{{instance}}",
             "sum by (instance) (rate(%{topic=''}[$__rate_interval]))",
@@ -75,10 +75,10 @@ static LOAD: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Bytes written",
+        "Bytes in",
         "Bps",
-        "By producers, and by followers. Near the speed of network or disk, replicas \
-         fall behind.",
+        "Bytes received from producers and through replication. Close to the network or disk bandwidth, \
+         replicas fall behind.",
         &[
             query(
                 "{{instance}} producers",
@@ -93,10 +93,10 @@ static LOAD: &[Panel] = &[
         ],
     ),
     Panel::lines(
-        "Bytes read",
+        "Bytes out",
         "Bps",
-        "By consumers, and by followers. Far more than is written: many groups, or consumers that \
-        restart from old offsets repeatedly.",
+        "Bytes sent to consumers and followers. Far more than bytes in means many groups, or consumers that \
+         keep restarting from old offsets.",
         &[
             query(
                 "{{instance}} consumers",
@@ -114,47 +114,48 @@ static LOAD: &[Panel] = &[
 
 static REPLICAS: &[Panel] = &[
     Panel::lines(
-        "Partitions led",
+        "Leader count",
         "short",
-        "Uneven after a restart: leadership returns by itself if auto.leader.rebalance.enable is \
-        on, or immediately with `ottla partition elect`.",
+        "Uneven after a restart. Leadership returns to the preferred replicas automatically if \
+         auto.leader.rebalance.enable is true, or immediately with `ottla partition elect`.",
         &[query("{{instance}}", "%", &[&LEADER_COUNT])],
     ),
     Panel::lines(
-        "Changes of in-sync replicas",
+        "ISR shrinks and expands",
         "cps",
-        "Near 0 in a healthy cluster. If changes repeat, followers are too slow for their leaders: look \
-         at disks and network of the node that does not appear here.",
+        "Near 0 in a healthy cluster. Repeated changes mean that followers cannot keep up with their leaders: \
+         check the disks and network of the node that does not appear here.",
         &[
-            query("{{instance}} leave", "rate(%[$__rate_interval])", &[&ISR_SHRINKS]),
-            query("{{instance}} join", "rate(%[$__rate_interval])", &[&ISR_EXPANDS]),
+            query("{{instance}} shrinks", "rate(%[$__rate_interval])", &[&ISR_SHRINKS]),
+            query("{{instance}} expands", "rate(%[$__rate_interval])", &[&ISR_EXPANDS]),
         ],
     ),
     Panel::lines(
-        "Followers behind",
+        "Max follower lag",
         "short",
         "Lag of the slowest follower, in records. It falls while a node catches up; if it \
         grows, the node cannot keep up.",
         &[query("{{instance}}", "max by (instance) (%)", &[&FETCHER_MAX_LAG])],
     ),
     Panel::lines(
-        "Partitions being moved",
+        "Reassigning partitions",
         "short",
-        "Falls to 0 when the moves are done. If it does not fall, a target is down or a throttle is too \
-         low: `ottla partition list --moving` shows it.",
+        "Falls to 0 when the reassignments complete. If it does not fall, a target broker is down or a throttle \
+         is too low; see `ottla partition list --moving`.",
         &[query("{{instance}}", "%", &[&REASSIGNING])],
     ),
     Panel::lines(
-        "Not led by the preferred replica",
+        "Preferred replica imbalance",
         "short",
-        "Number of partitions. If it stays above 0, the load is uneven: run `ottla partition elect`.",
+        "Partitions that are not led by their preferred replica. If this stays above 0, the load is uneven: run \
+         `ottla partition elect`.",
         &[query("partitions", "max(%)", &[&PREFERRED_IMBALANCE])],
     ),
     Panel::lines(
-        "Stopped followers",
+        "Failed replica fetchers",
         "short",
-        "Partitions that a follower no longer replicates after an error of its log, and fetcher threads that crashed. Above 0: \
-        read the node's log, then restart the node.",
+        "Partitions that a follower stopped replicating after a log error, and fetcher threads that crashed. If \
+         above 0, check the node's log, then restart the node.",
         &[
             query("{{instance}} partitions", "sum by (instance) (%)", &[&FETCHER_FAILED]),
             query("{{instance}} fetchers", "sum by (instance) (%)", &[&FETCHER_DEAD]),
@@ -173,37 +174,37 @@ static NODES: &[Panel] = &[
     Panel::lines(
         "Memory",
         "bytes",
-        "Memory of the process, without the page cache. It should be constant.",
+        "Process memory, excluding the page cache. It should stay constant.",
         &[query("{{instance}}", "%", &[&PROCESS_MEMORY])],
     ),
     Panel::lines(
         "Open files and sockets",
         "percentunit",
-        "Share of the process's limit. Above 80 %: raise the limit (`ulimit -n`, LimitNOFILE) \
-         before the node refuses clients.",
+        "Fraction of the process's open file limit in use. Above 80%, raise the limit (`ulimit -n`, \
+         LimitNOFILE) before the node starts refusing connections.",
         &[query("{{instance}}", "% / %", &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS])],
     )
     .good(Good::Below(0.8)),
     Panel::lines(
         "Free disk space",
         "percentunit",
-        "The fullest log directory of each node. Below 15 %: shorten retention, move partitions away \
-         or add disks; a full disk refuses writes.",
+        "Free space in each node's fullest log directory. Below 15%, reduce retention, reassign partitions or \
+         add disks; writes fail when a disk is full.",
         &[query("{{instance}}", "min by (instance) (% / %)", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL])],
     )
     .good(Good::From(0.15)),
     Panel::lines(
-        "Idle worker threads",
+        "Request handler idle ratio",
         "percentunit",
-        "Share of time in which the threads are idle. Below 30 % requests begin to wait.",
+        "Fraction of time that the worker threads are idle. Below 30%, requests start to queue.",
         &[query("{{instance}}", "%", &[&HANDLER_IDLE])],
     )
     .good(Good::From(0.3)),
     Panel::lines(
         "Uptime",
         "s",
-        "Time since each node started. A saw-tooth shows a node that crashes and is restarted: look in its \
-        log for the reason.",
+        "Time since each node started. A sawtooth pattern means that a node keeps crashing and restarting; \
+         check its log for the cause.",
         &[query("{{instance}}", "time() - %", &[&PROCESS_START_TIME])],
     ),
 ];

@@ -1,4 +1,4 @@
-//! Lag of consumer groups, and the work of group and transaction coordinators.
+//! Consumer group lag, and group and transaction coordinator activity.
 
 use ottla_metrics::table::*;
 
@@ -7,7 +7,7 @@ use crate::commands::generate::dashboard::{Choice, Dashboard, Good, Panel, Row, 
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "groups",
     title: "Ottla: consumer groups",
-    about: "Lag of consumer groups. `ottla group describe` shows the members of a group.",
+    about: "Consumer group lag. `ottla group describe` shows the members of a group.",
     choice: Some(Choice {
         name: "group",
         title: "Group",
@@ -17,7 +17,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     rows: &[
         Row { title: "Lag", panels: LAG },
         Row { title: "Progress", panels: PROGRESS },
-        Row { title: "Queues", panels: QUEUES },
+        Row { title: "Share groups", panels: QUEUES },
         Row { title: "Coordinators", panels: COORDINATORS },
         Row { title: "Transactions", panels: TRANSACTIONS },
     ],
@@ -25,10 +25,10 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
 
 static LAG: &[Panel] = &[
     Panel::lines(
-        "Records behind",
+        "Lag in records",
         "short",
-        "Lag of each group, summed over its topics. A constant lag is fine. If it grows, consumers \
-         are down or too slow: add members, up to one for each partition.",
+        "Lag of each group, summed over its topics. A constant lag is fine. If it grows, consumers are down or \
+         too slow: add members, up to one per partition.",
         &[query(
             "{{consumergroup}}",
             "sum by (consumergroup) (%{consumergroup=~'$group'})",
@@ -36,9 +36,9 @@ static LAG: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Time behind",
+        "Lag in time",
         "s",
-        "How long the next record of the slowest partition has waited for its group.",
+        "Age of the oldest unconsumed record in the group's slowest partition.",
         &[query(
             "{{consumergroup}}",
             "max by (consumergroup) (%{consumergroup=~'$group'})",
@@ -46,10 +46,10 @@ static LAG: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Partitions furthest behind",
+        "Partitions with the highest lag",
         "short",
-        "The ten partitions with the highest lag. If one is far above the others, its consumer hangs at a record, or most \
-        records have the same key.",
+        "The ten partitions with the highest lag. If one is far above the others, its consumer is stuck on a \
+         record, or most records have the same key.",
         &[query(
             "{{consumergroup}} {{topic}} {{partition}}",
             "topk(10, sum by (consumergroup, topic, partition) (%{consumergroup=~'$group'}))",
@@ -62,8 +62,8 @@ static PROGRESS: &[Panel] = &[
     Panel::lines(
         "Records consumed",
         "cps",
-        "Growth of committed offsets per second. 0 in spite of lag: the group has stopped; `ottla group describe` \
-        shows whether it has members.",
+        "Growth of committed offsets per second. If it is 0 despite lag, the group has stalled; `ottla group \
+         describe` shows whether it has members.",
         &[query(
             "{{consumergroup}}",
             "sum by (consumergroup) (deriv(%{consumergroup=~'$group'}[$__rate_interval]))",
@@ -73,14 +73,14 @@ static PROGRESS: &[Panel] = &[
     Panel::lines(
         "Commits",
         "cps",
-        "Offset commits of all groups. Thousands per second: a consumer commits after each record.",
+        "Offset commits of all groups. Thousands per second suggest a consumer that commits after each record.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&OFFSET_COMMITS])],
     ),
     Panel::lines(
         "Rebalances",
         "short",
-        "Each one reassigns partitions. If they do not end, members join and leave repeatedly, or need longer than \
-         max.poll.interval.ms between polls.",
+        "Each rebalance redistributes partitions among members. Continuous rebalances mean that members keep \
+         joining and leaving, or exceed max.poll.interval.ms between polls.",
         &[
             query("{{instance}} classic", "increase(%[$__rate_interval])", &[&GROUP_REBALANCES]),
             query(
@@ -104,22 +104,24 @@ static PROGRESS: &[Panel] = &[
 
 static QUEUES: &[Panel] = &[
     Panel::lines(
-        "Records waiting",
+        "Share group lag",
         "short",
-        "What each share group with members is not done with. If it grows, add members, or look for a stuck record \
-         with `ottla group describe`.",
+        "Records that each share group with members has yet to process. If this grows, add members, or look for \
+         a stuck record with `ottla group describe`.",
         &[query("{{consumergroup}}", "sum by (consumergroup) (%)", &[&SHARE_LAG])],
     ),
     Panel::lines(
-        "Answers of members",
+        "Acknowledgements",
         "cps",
-        "Records per second that members accept, release, reject or renew. Many releases: their work fails.",
+        "Records per second that members accept, release, reject or renew. Many releases mean that processing \
+         is failing.",
         &[query("{{acktype}}", "sum by (acktype) (rate(%[$__rate_interval]))", &[&SHARE_RECORDS])],
     ),
     Panel::lines(
         "Dead letters lost",
         "short",
-        "Records that were given up without a letter, because the dead letter topic is missing or refuses them.",
+        "Records that were archived without being written to the dead letter topic, because the topic is \
+         missing or rejects them.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&DEAD_LETTERS_LOST])],
     )
     .good(Good::Below(1.0)),
@@ -129,7 +131,7 @@ static COORDINATORS: &[Panel] = &[
     Panel::lines(
         "Groups",
         "short",
-        "Number of groups by state. If PreparingRebalance persists, a member does not answer.",
+        "Number of groups by state. If PreparingRebalance persists, a member is not responding.",
         &[
             query("classic {{state}}", "sum by (state) (%)", &[&CLASSIC_GROUP_COUNT]),
             query("consumer {{state}}", "sum by (state) (%)", &[&CONSUMER_GROUP_COUNT]),
@@ -140,15 +142,14 @@ static COORDINATORS: &[Panel] = &[
     Panel::lines(
         "Committed offsets",
         "short",
-        "One for each group and partition. Offsets of unused groups expire after \
-        offsets.retention.minutes.",
+        "One per group and partition. Offsets of unused groups expire after offsets.retention.minutes.",
         &[query("{{instance}}", "%", &[&OFFSET_COUNT])],
     ),
     Panel::lines(
-        "Partitions of the offsets topic",
+        "__consumer_offsets partitions",
         "short",
-        "Groups of a partition that is loading have to wait, and those of a failed partition do not work: read \
-        the node's log.",
+        "Groups on a loading partition have to wait. Groups on a failed partition are unavailable: check the \
+         node's log.",
         &[query("{{instance}} {{state}}", "%", &[&COORDINATOR_PARTITIONS])],
     ),
 ];
@@ -157,26 +158,26 @@ static TRANSACTIONS: &[Panel] = &[
     Panel::lines(
         "Partitions with a hanging transaction",
         "short",
-        "A transaction is open for longer than the maximum timeout, and blocks read_committed consumers. `ottla txn \
-        open` finds it, `ottla txn abort` ends it.",
+        "A transaction has been open for longer than the maximum timeout and is blocking read_committed \
+         consumers. Find it with `ottla txn open` and abort it with `ottla txn abort`.",
         &[query("{{instance}}", "%", &[&LATE_TRANSACTIONS])],
     )
     .good(Good::Below(1.0)),
     Panel::lines(
-        "Transactions waiting for their end",
+        "Transactions pending completion",
         "short",
-        "Committed or aborted transactions whose end cannot be written yet: one of their partitions, or that \
-        of their coordinator, has no leader.",
+        "Committed or aborted transactions that cannot complete yet, because one of their partitions or their \
+         transaction log partition has no leader.",
         &[
-            query("{{instance}} no leader", "%", &[&MARKERS_WITHOUT_LEADER]),
-            query("{{instance}} not logged", "%", &[&ENDS_TO_WRITE]),
+            query("{{instance}} markers without leader", "%", &[&MARKERS_WITHOUT_LEADER]),
+            query("{{instance}} log append pending", "%", &[&ENDS_TO_WRITE]),
         ],
     ),
     Panel::lines(
-        "Rejected transaction starts",
+        "Transaction verification failures",
         "cps",
-        "Partitions in which a transaction was not allowed to start. A few are normal while coordinators move; \
-        more are from fenced producers that continue.",
+        "Attempts to start a transaction on a partition that failed verification. A few are normal during \
+         coordinator changes; more indicate fenced producers that are still running.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&VERIFICATION_FAILURES])],
     ),
 ];

@@ -7,13 +7,13 @@ use crate::commands::generate::dashboard::{Dashboard, Good, Panel, Row, query};
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "log",
     title: "Ottla: logs and disks",
-    about: "Space and speed of disks, compaction, and whether records are damaged.",
+    about: "Disk space and I/O, compaction, and record corruption.",
     choice: None,
     rows: &[
         Row { title: "Space", panels: SPACE },
         Row { title: "Speed", panels: SPEED },
         Row { title: "Compaction", panels: COMPACTION },
-        Row { title: "Damage", panels: DAMAGE },
+        Row { title: "Corruption", panels: DAMAGE },
     ],
 };
 
@@ -21,15 +21,15 @@ static SPACE: &[Panel] = &[
     Panel::lines(
         "Free",
         "percentunit",
-        "Share of each log directory. Below 15 %: shorten retention, move partitions away or add \
-         disks; a full disk refuses writes.",
+        "Free fraction of each log directory. Below 15%, reduce retention, reassign partitions or add disks; \
+         writes fail when a disk is full.",
         &[query("{{instance}} {{logDirectory}}", "% / %", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL])],
     )
     .good(Good::From(0.15)),
     Panel::lines(
-        "Free space in a day",
+        "Free space forecast (24 h)",
         "bytes",
-        "Forecast from the last hours. Below 0 the disk will be full by then.",
+        "Extrapolated from the last six hours. A value below 0 means that the disk will be full within a day.",
         &[query(
             "{{instance}} {{logDirectory}}",
             "predict_linear(%[6h], 86400)",
@@ -40,7 +40,7 @@ static SPACE: &[Panel] = &[
     Panel::lines(
         "Rejected appends",
         "ops",
-        "Appends that found the disk full, or no free file descriptor. Producers retry them.",
+        "Appends that failed because the disk was full or no file descriptor was available. Producers retry them.",
         &[query(
             "{{instance}} {{logDirectory}}",
             "rate(%[$__rate_interval])",
@@ -50,63 +50,64 @@ static SPACE: &[Panel] = &[
     Panel::lines(
         "Reserved space",
         "bytes",
-        "What a full disk has left for metadata and checkpoints. At 0 the node stops applying metadata.",
+        "Space reserved for metadata and checkpoints when the disk is full. At 0, the node stops applying metadata.",
         &[query("{{instance}} {{logDirectory}}", "%", &[&DIRECTORY_RESERVED])],
     ),
     Panel::lines(
         "Largest topics",
         "bytes",
-        "The ten topics that use most disk space, with all replicas.",
+        "The ten topics that use the most disk space, across all replicas.",
         &[query("{{topic}}", "topk(10, sum by (topic) (%))", &[&LOG_SIZE])],
     ),
 ];
 
 static SPEED: &[Panel] = &[
     Panel::lines(
-        "Time of a sync",
+        "Fsync latency",
         "ms",
-        "Each write waits for a sync. If the median is above 50 ms, the disk is too slow or other processes \
-        use it.",
+        "Each write waits for an fsync. If the median is above 50 ms, the disk is too slow or is shared with \
+         other processes.",
         &[
-            query("{{instance}} middle", "%{quantile='0.5'}", &[&LOG_FLUSH_TIME]),
-            query("{{instance}} slowest of 100", "%{quantile='0.99'}", &[&LOG_FLUSH_TIME]),
+            query("{{instance}} p50", "%{quantile='0.5'}", &[&LOG_FLUSH_TIME]),
+            query("{{instance}} p99", "%{quantile='0.99'}", &[&LOG_FLUSH_TIME]),
         ],
     ),
     Panel::lines(
-        "Written to disks",
+        "Disk writes",
         "Bps",
-        "By this process. Far more than producers write: compaction, or replicas that catch up.",
+        "Bytes written by this process. Far more than the produce rate indicates compaction, or replicas \
+         catching up.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&DISK_WRITE_BYTES])],
     ),
     Panel::lines(
-        "Read from disks",
+        "Disk reads",
         "Bps",
-        "Near 0 while consumers read new records, which are in the page cache. More: groups that are \
-        far behind, or too little memory.",
+        "Near 0 while consumers read recent records from the page cache. Higher values indicate groups that are \
+         far behind, or too little memory.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&DISK_READ_BYTES])],
     ),
 ];
 
 static COMPACTION: &[Panel] = &[
     Panel::lines(
-        "Uncompacted share",
+        "Max dirty ratio",
         "percent",
-        "Of the partition with the highest share. Near 100 for hours: the cleaner does not keep up, give \
-         it more threads (log.cleaner.threads).",
+        "Uncompacted percentage of the dirtiest partition. If it stays near 100% for hours, the cleaner cannot \
+         keep up: increase log.cleaner.threads.",
         &[query("{{instance}}", "%", &[&CLEANER_DIRTIEST])],
     ),
     Panel::lines(
-        "Memory for compaction",
+        "Cleaner buffer utilization",
         "percent",
-        "Used share in the last pass. Near 100: partitions need several passes, raise \
+        "Dedupe buffer usage in the last pass. Near 100%, partitions need several passes: increase \
          log.cleaner.dedupe.buffer.size.",
         &[query("{{instance}}", "%", &[&CLEANER_UTILIZATION])],
     ),
     Panel::lines(
-        "Failed compaction",
+        "Compaction failures",
         "short",
-        "Cleaner threads that have ended, and partitions that could not be compacted. These partitions grow until the \
-        node is restarted. Look in its log for the reason.",
+        "Dead cleaner threads and uncleanable partitions. These partitions grow until the node is restarted. \
+         Check its log for the cause.",
         &[
             query("{{instance}} threads", "%", &[&CLEANER_DEAD_THREADS]),
             query("{{instance}} partitions", "sum by (instance) (%)", &[&UNCLEANABLE_PARTITIONS]),
@@ -117,23 +118,23 @@ static COMPACTION: &[Panel] = &[
 
 static DAMAGE: &[Panel] = &[
     Panel::lines(
-        "Damaged partitions",
+        "Corrupt partitions",
         "short",
-        "Found by the last check of all records. If there are other replicas, the node repairs them by itself; \
-        `ottla log verify` shows the damage.",
+        "Found by the last background scrub. If there are other replicas, the node repairs them automatically; \
+         `ottla log verify` shows the corruption.",
         &[query("{{instance}}", "%", &[&SCRUB_DAMAGED])],
     )
     .good(Good::Below(1.0)),
     Panel::lines(
-        "Checked in the background",
+        "Scrub throughput",
         "Bps",
-        "Closed segments that are read in order to find damage early.",
+        "Bytes of closed segments read in the background to detect corruption early.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&SCRUB_BYTES])],
     ),
     Panel::lines(
-        "Failed log directories",
+        "Offline log directories",
         "short",
-        "1: the disk has failed, and its replicas are offline until it is replaced.",
+        "1 means that the disk has failed; its replicas are offline until it is replaced.",
         &[query("{{instance}} {{logDirectory}}", "%", &[&LOG_DIRECTORY_OFFLINE])],
     )
     .good(Good::Below(1.0)),

@@ -1,4 +1,4 @@
-//! The metadata quorum: its leader, lag of followers, and time of commits.
+//! The metadata quorum: leader, follower lag and commit latency.
 
 use ottla_metrics::table::*;
 
@@ -13,7 +13,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
         Row { title: "Now", panels: NOW },
         Row { title: "Agreement", panels: AGREEMENT },
         Row { title: "Controller", panels: CONTROLLER },
-        Row { title: "Brokers as the controller sees them", panels: BROKERS },
+        Row { title: "Broker registrations", panels: BROKERS },
     ],
 };
 
@@ -21,74 +21,75 @@ static NOW: &[Panel] = &[
     Panel::number(
         "Leader",
         Good::From(0.0),
-        "Node id of the active controller. -1: there is none; start the controllers that are down.",
+        "Node ID of the active controller. -1 means that there is none: start the controllers that are down.",
         &[query("", "max(%)", &[&RAFT_LEADER])],
     ),
     Panel::number(
         "Epoch",
         Good::Any,
-        "Grows with each election. If it grows quickly, leaders are lost often: look at network and disks.",
+        "Increases with each election. Rapid growth means frequent leader loss: check the network and disks.",
         &[query("", "max(%)", &[&RAFT_EPOCH])],
     ),
     Panel::number(
         "Voters",
         Good::From(1.0),
-        "A majority of them must be up. Three tolerate the loss of one, five that of two; an even number \
-        tolerates no more than the odd number below it.",
+        "A majority of the voters must be up. Three voters tolerate one failure and five tolerate two; an even \
+         number tolerates no more than the odd number below it.",
         &[query("", "max(%)", &[&RAFT_VOTERS])],
     ),
     Panel::number(
-        "Versions of the metadata",
+        "Distinct metadata hashes",
         Good::Below(2.0),
-        "Number of different versions on the nodes. More than 1 is normal for a moment. If it \
-        persists, a node is behind, or `ottla metadata hash` shows which nodes differ.",
+        "Number of different metadata hashes across the nodes. More than 1 is normal for a moment. If it \
+         persists, a node is lagging or has diverged; `ottla metadata hash` shows which nodes differ.",
         &[query("", "count(count_values('hash', %))", &[&METADATA_HASH])],
     ),
 ];
 
 static AGREEMENT: &[Panel] = &[
     Panel::lines(
-        "Role of each node",
+        "Raft state",
         "short",
-        "There should be one leader. A node that stays candidate or prospective cannot reach the others.",
+        "There should be one leader. A node that stays in the candidate or prospective state cannot reach the \
+         others.",
         &[query("{{instance}} {{current_state}}", "%", &[&RAFT_STATE])],
     ),
     Panel::lines(
-        "Nodes behind",
+        "Metadata lag",
         "short",
-        "Lag of each node, in metadata records. If it grows, the node cannot reach the leader or its \
-        disk is too slow, and its answers to clients are outdated.",
+        "Lag of each node, in metadata records. If it grows, the node cannot reach the leader or its disk is \
+         too slow, and it serves stale metadata to clients.",
         &[query("{{instance}}", "scalar(max(%)) - %", &[&RAFT_LOG_END_OFFSET, &RAFT_LOG_END_OFFSET])],
     ),
     Panel::lines(
         "Elections",
         "short",
-        "Changes of the leader, as seen by the nodes. Each blocks metadata changes for a moment; several an hour \
-         without a restart mean a slow disk or network.",
+        "Leader changes seen by each node. Each one briefly blocks metadata changes; several per hour without a \
+         restart indicate a slow disk or network.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&NEW_CONTROLLERS])],
     ),
     Panel::lines(
-        "Time to commit",
+        "Commit latency",
         "ms",
-        "Time until a majority has a change on disk. Above 100 ms the disks of controllers are \
-         too slow or too busy.",
+        "Time until a majority has written a change to disk. Above 100 ms, the controllers' disks are too slow \
+         or too busy.",
         &[
             query("{{instance}} mean", "% >= 0", &[&RAFT_COMMIT_LATENCY_AVG]),
-            query("{{instance}} longest", "% >= 0", &[&RAFT_COMMIT_LATENCY_MAX]),
+            query("{{instance}} max", "% >= 0", &[&RAFT_COMMIT_LATENCY_MAX]),
         ],
     )
     .good(Good::Below(100.0)),
     Panel::lines(
         "Metadata records",
         "cps",
-        "Written by the leader. A few are normal; thousands over a long time mean that a client creates \
-        topics or changes configs continuously.",
+        "Records appended by the leader. A few are normal; thousands over a long period mean that a client is \
+         continuously creating topics or changing configs.",
         &[query("{{instance}}", "%", &[&RAFT_APPEND_RATE])],
     ),
     Panel::lines(
-        "Idle quorum thread",
+        "Raft thread idle ratio",
         "percentunit",
-        "Below 30 % the node is too busy for its controller: give controllers machines of their own.",
+        "Below 30%, the node is too busy to also run a controller: use dedicated controller machines.",
         &[query("{{instance}}", "%", &[&RAFT_IDLE])],
     )
     .good(Good::From(0.3)),
@@ -98,19 +99,19 @@ static CONTROLLER: &[Panel] = &[
     Panel::lines(
         "Requests",
         "reqps",
-        "Of the active controller.",
+        "Request rate of the active controller.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&CONTROLLER_REQUESTS])],
     ),
     Panel::lines(
-        "Queue time of requests",
+        "Request queue time",
         "ms",
-        "99th percentile. If it grows with the number of requests, the controller is overloaded.",
+        "99th percentile. If it grows with the request rate, the controller is overloaded.",
         &[query("{{instance}}", "%{quantile='0.99'}", &[&CONTROLLER_QUEUE_TIME])],
     ),
     Panel::lines(
-        "Processing time of requests",
+        "Request processing time",
         "ms",
-        "99th percentile, without the commit. Long with very many partitions.",
+        "99th percentile, excluding the commit. High in clusters with very many partitions.",
         &[query("{{instance}}", "%{quantile='0.99'}", &[&CONTROLLER_PROCESSING_TIME])],
     ),
 ];
@@ -119,12 +120,12 @@ static BROKERS: &[Panel] = &[
     Panel::lines(
         "Registration",
         "short",
-        "30 is active, 20 is stopping, 10 is fenced: a fenced broker leads no partitions. Start it, or find out \
-        why it cannot reach the controller.",
+        "30 is active, 20 is in controlled shutdown, 10 is fenced. A fenced broker leads no partitions: start \
+         it, or find out why it cannot reach the controller.",
         &[query("broker {{broker}}", "max by (broker) (%)", &[&BROKER_REGISTRATION_STATE])],
     ),
     Panel::lines(
-        "Since the last heartbeat",
+        "Time since last heartbeat",
         "ms",
         "A broker that sends no heartbeat for broker.session.timeout.ms is fenced.",
         &[query("broker {{broker}}", "max by (broker) (%)", &[&SINCE_HEARTBEAT])],
@@ -132,8 +133,8 @@ static BROKERS: &[Panel] = &[
     Panel::lines(
         "Expired sessions",
         "short",
-        "Brokers that were fenced because they sent no heartbeat. If they were not stopped, they hang, or the \
-        network is faulty.",
+        "Brokers that were fenced because of missed heartbeats. Unless they were stopped, they are hung or the \
+         network is faulty.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&EXPIRED_SESSIONS])],
     ),
 ];

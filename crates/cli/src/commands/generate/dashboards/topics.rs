@@ -13,16 +13,16 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
         Row { title: "Traffic", panels: TRAFFIC },
         Row { title: "Size", panels: SIZE },
         Row { title: "Safety", panels: SAFETY },
-        Row { title: "Refused", panels: REFUSED },
+        Row { title: "Errors", panels: REFUSED },
     ],
 };
 
 static TRAFFIC: &[Panel] = &[
     Panel::lines(
-        "Records written",
+        "Records in",
         "cps",
-        "0 in spite of an active producer: it is down, or its requests fail; see the errors in the clients' \
-        dashboard.",
+        "If this is 0 for a topic that should have traffic, the producer is down or its requests are failing; \
+         see the errors in the clients dashboard.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -30,9 +30,9 @@ static TRAFFIC: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Bytes written",
+        "Bytes in",
         "Bps",
-        "By producers, in compressed size.",
+        "Bytes received from producers, after compression.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -40,9 +40,10 @@ static TRAFFIC: &[Panel] = &[
         )],
     ),
     Panel::lines(
-        "Bytes read",
+        "Bytes out",
         "Bps",
-        "By consumers. 0 for a topic that is written to: it has no consumers, or they have stopped.",
+        "Bytes sent to consumers. If this is 0 for a topic that receives records, it has no consumers or they \
+         have stopped.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -55,15 +56,15 @@ static SIZE: &[Panel] = &[
     Panel::lines(
         "Size on disk",
         "bytes",
-        "Of all replicas. If it grows steadily, check retention.ms and retention.bytes: \
-        `ottla topic describe` shows them.",
+        "Total size of all replicas. If it grows steadily, check retention.ms and retention.bytes with `ottla \
+         topic describe`.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&LOG_SIZE])],
     ),
     Panel::lines(
-        "Range of offsets",
+        "Offset range",
         "short",
-        "From the first to the last offset of all partitions; about as many records, if the topic is \
-         not compacted.",
+        "Log end offset minus log start offset, summed over all partitions. Approximates the record count \
+         unless the topic is compacted.",
         &[query(
             "{{topic}}",
             "sum by (topic) (max by (topic, partition) (%{topic=~'$topic'} - %{topic=~'$topic'}))",
@@ -73,8 +74,8 @@ static SIZE: &[Panel] = &[
     Panel::lines(
         "Busiest partitions",
         "cps",
-        "Records per second in the ten busiest partitions. If one is far above the others of its topic, most records \
-        have the same key, and one consumer has most of the work.",
+        "Records per second in the ten busiest partitions. If one is far above the others of its topic, most \
+         records have the same key, and one consumer does most of the work.",
         &[query(
             "{{topic}} {{partition}}",
             "topk(10, max by (topic, partition) (deriv(%{topic=~'$topic'}[$__rate_interval])))",
@@ -87,8 +88,8 @@ static SAFETY: &[Panel] = &[
     Panel::lines(
         "Under-replicated partitions",
         "short",
-        "Partitions with replicas that are not in sync. If it stays above 0, a node is down or cannot keep up: \
-        see `ottla cluster health`.",
+        "Partitions with out-of-sync replicas. If this stays above 0, a node is down or cannot keep up: see \
+         `ottla cluster health`.",
         &[query(
             "{{topic}}",
             "sum by (topic) (%{topic=~'$topic'})",
@@ -99,41 +100,41 @@ static SAFETY: &[Panel] = &[
     Panel::lines(
         "Partitions below min.insync.replicas",
         "short",
-        "They refuse writes with acks=all. Start the brokers of the missing replicas.",
+        "These partitions reject writes with acks=all. Start the brokers that host the missing replicas.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&PARTITION_UNDER_MIN_ISR])],
     )
     .good(Good::Below(1.0)),
     Panel::lines(
-        "Followers behind",
+        "Max follower lag",
         "short",
-        "Lag of the slowest follower of a topic, in records. It should return to 0 after a restart.",
+        "Lag of each topic's slowest follower, in records. It should return to 0 after a restart.",
         &[query("{{topic}}", "max by (topic) (%{topic=~'$topic'})", &[&FETCHER_LAG])],
     ),
 ];
 
 static REFUSED: &[Panel] = &[
     Panel::lines(
-        "Failed writes and reads",
+        "Failed produce and fetch requests",
         "cps",
-        "Errors in requests, counted by partition. A few are normal while leaders change; the clients' \
-        dashboard shows the error codes.",
+        "Request errors, counted per partition. A few are normal during leader changes; the clients dashboard \
+         shows the error codes.",
         &[
             query(
-                "{{topic}} writes",
+                "{{topic}} produce",
                 "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
                 &[&FAILED_PRODUCE_REQUESTS],
             ),
             query(
-                "{{topic}} reads",
+                "{{topic}} fetch",
                 "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
                 &[&FAILED_FETCH_REQUESTS],
             ),
         ],
     ),
     Panel::lines(
-        "Bytes of rejected large batches",
+        "Bytes rejected (batch too large)",
         "Bps",
-        "Raise max.message.bytes of the topic, or let the producer send smaller ones.",
+        "Increase the topic's max.message.bytes, or configure the producer to send smaller batches.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -143,9 +144,9 @@ static REFUSED: &[Panel] = &[
     Panel::lines(
         "Rejected batches",
         "cps",
-        "In all topics. No key: a producer writes records without a key to a compacted topic. Wrong \
-        checksum: the network or a client damages data. Wrong sequence: two producers use the same \
-        transactional id, or a producer has lost its state.",
+        "Across all topics. No key: a producer is writing records without a key to a compacted topic. Checksum: \
+         the network or a client is corrupting data. Sequence: two producers share a transactional ID, or a \
+         producer has lost its state.",
         &[
             query("no key", "sum(rate(%{topic=''}[$__rate_interval]))", &[&NO_KEY_COMPACTED]),
             query("checksum", "sum(rate(%{topic=''}[$__rate_interval]))", &[&INVALID_CRC]),

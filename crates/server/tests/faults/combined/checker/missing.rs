@@ -1,4 +1,5 @@
-//! Decides whether retention, DeleteRecords, compaction or an abort explains a committed record that a read lacks.
+//! Decides whether retention, DeleteRecords, compaction or an abort explains why a committed record is missing from a
+//! read.
 //!
 //! It checks only that nothing is removed too early, not that anything is removed at all.
 
@@ -10,8 +11,8 @@ use ottla_types::Offset;
 use super::{Checked, Checker, Isolation, PartitionId, Read, SentRecord, TransactionState};
 use crate::combined::violation::ViolationKind;
 
-/// What a broker may remove from a topic. Each limit is the lowest that was ever requested, because a broker may lag
-/// behind a config change.
+/// The limits within which a broker may remove records from a topic. Each is the lowest ever requested, because a
+/// broker may lag behind a config change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CleanupPolicy {
     pub(crate) is_compacted: bool,
@@ -44,14 +45,14 @@ impl Checker {
         self.policies.entry(topic).or_default()
     }
 
-    /// Notes a DeleteRecords request before it is sent. It goes by topic name, so until its response arrives it may
-    /// apply to a later incarnation of the topic too.
+    /// Registers a DeleteRecords request before it is sent. The request addresses the topic by name, so until its
+    /// response arrives it may also apply to a later incarnation.
     pub(crate) fn request_delete_records(&mut self, partition: PartitionId, before: Offset) {
         self.partitions.entry(partition).or_default();
         self.pending_deletes.push((partition, before));
     }
 
-    /// Notes the response to that request, after which it applies only to the incarnations that are known by now.
+    /// Registers the DeleteRecords response, after which the request applies only to the incarnations known so far.
     pub(crate) fn finish_delete_records(&mut self, partition: PartitionId, before: Offset) {
         if let Some(index) = self.pending_deletes.iter().position(|it| *it == (partition, before)) {
             self.pending_deletes.swap_remove(index);
@@ -61,7 +62,7 @@ impl Checker {
         }
     }
 
-    /// The highest offset that DeleteRecords has named, with or without a response.
+    /// The highest offset in any DeleteRecords request, whether finished or pending.
     pub(super) fn deletable_before(&self, partition: PartitionId) -> Offset {
         let finished =
             self.partitions.get(&partition).map_or(Offset::ZERO, |it| it.deletable_before);
@@ -93,7 +94,7 @@ impl Checker {
                 && content.value.is_some()
             {
                 return Err(ViolationKind::ResurrectedKey.because(format!(
-                    "{} ({}) lacks the tombstone at offset {offset}, but has its key at {older}",
+                    "{} ({}) is missing the tombstone at offset {offset}, but still has its key at offset {older}",
                     read.partition, read.source
                 )));
             }
@@ -158,7 +159,7 @@ impl Checker {
             missing.partition(|(_, record)| self.is_cleanable(record, read, coverage));
         let Some((first, _)) = lost.first() else { return Ok(cleaned.len()) };
         Err(ViolationKind::LostRecord.because(format!(
-            "{} ({}, {:?}, offsets {} to {}) lacks {} committed records, the first at offset {first}",
+            "{} ({}, {:?}, offsets {} to {}) is missing {} committed records, the first at offset {first}",
             read.partition,
             read.source,
             read.isolation,

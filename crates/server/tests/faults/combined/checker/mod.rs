@@ -27,7 +27,7 @@ pub(super) struct Checker {
     records: Vec<SentRecord>,
     transactions: Vec<TransactionState>,
     partitions: BTreeMap<PartitionId, PartitionModel>,
-    /// By topic name, because a delayed config change may apply to a later incarnation.
+    /// Keyed by topic name, because a delayed config change may apply to a later incarnation.
     policies: HashMap<&'static str, CleanupPolicy>,
     deletions: HashMap<TopicId, TopicDeletion>,
     /// DeleteRecords requests without a response.
@@ -65,7 +65,7 @@ enum TopicDeletion {
 #[derive(Debug, Default)]
 struct PartitionModel {
     committed: BTreeMap<Offset, RecordId>,
-    /// All sent records with each key, in the order of sending.
+    /// All sent records for each key, in send order.
     by_key: HashMap<Bytes, Vec<RecordId>>,
     /// Sum of [`Content::max_log_bytes`] over all sent records.
     sent_bytes: u64,
@@ -73,8 +73,8 @@ struct PartitionModel {
     deletable_before: Offset,
     /// Highest log start offset that was found to be legitimate.
     verified_start: Offset,
-    /// Records with two offsets, by the lower one. As in Kafka, a replica that begins after that offset does not know the
-    /// producer, and accepts its retry.
+    /// Records that appeared at two offsets, keyed by the lower offset. As in Kafka, a replica whose log starts after
+    /// that offset has no state for the producer, and accepts its retry.
     duplicates: BTreeMap<Offset, String>,
     /// The latest acknowledged record of the idempotent producer.
     last_in_order: Option<(RecordId, Offset)>,
@@ -106,7 +106,7 @@ impl Checker {
         id
     }
 
-    /// Notes that a record is committed at an offset.
+    /// Marks a record as committed at an offset.
     pub(super) fn commit_record(&mut self, id: RecordId, offset: Offset, source: &str) -> Checked {
         let record = &mut self.records[id.0];
         let partition = record.partition;
@@ -114,7 +114,7 @@ impl Checker {
         let first = *record.offset.get_or_insert(offset);
         let model = self.partitions.entry(partition).or_default();
         if first != offset {
-            let detail = || format!("{} was at offset {first} before", place());
+            let detail = || format!("{} was previously at offset {first}", place());
             model.duplicates.entry(first.min(offset)).or_insert_with(detail);
         }
         let other = *model.committed.entry(offset).or_insert(id);
@@ -184,10 +184,10 @@ impl Checker {
         self.check_partial_read(read)
     }
 
-    /// Checks reads of all partitions from start to end, made after the producers have stopped. Returns the number of
-    /// committed records that compaction has removed from them.
+    /// Checks complete reads of all partitions, taken after the producers have stopped. Returns the number of committed
+    /// records that compaction has removed from them.
     pub(super) fn check_all_partitions(&mut self, reads: &[Read]) -> Checked<usize> {
-        // All reads come first: one visible record commits its transaction in every partition.
+        // Observe all reads first: one visible record commits its transaction in every partition.
         reads.iter().try_for_each(|read| self.observe_all(read))?;
         reads.iter().try_for_each(|read| self.check_duplicates(read))?;
         for (partition, model) in &self.partitions {
@@ -212,7 +212,7 @@ impl Checker {
         self.check_removed_tombstones(read)
     }
 
-    /// No read has a duplicate whose first copy is still in the log.
+    /// Checks that a read contains no duplicate whose first copy is still in the log.
     fn check_duplicates(&self, read: &Read) -> Checked {
         let Some(model) = self.partitions.get(&read.partition) else { return Ok(()) };
         let is_read = |first: &Offset| {
@@ -280,7 +280,7 @@ impl Checker {
         self.commit_record(id, offset, source).map(|()| id)
     }
 
-    /// State of a record's transaction; a record outside of transactions is like a committed one.
+    /// State of a record's transaction; a non-transactional record is treated as committed.
     fn transaction_state(&self, record: &SentRecord) -> TransactionState {
         record.transaction.map_or(TransactionState::Committed, |id| self.transactions[id.0])
     }

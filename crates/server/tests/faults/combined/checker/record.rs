@@ -9,7 +9,7 @@ use ottla_types::{Offset, PartitionIndex, Timestamp, TopicId};
 /// Key of the header that makes every record unique, tombstones included.
 const ID_HEADER: &[u8] = b"id";
 
-/// A partition of one incarnation of a topic: a recreated topic has the same name and another id.
+/// A partition of one incarnation of a topic: a recreated topic has the same name and a different id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct PartitionId {
     pub(crate) topic: &'static str,
@@ -30,11 +30,11 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// Number of a record in the order of sending.
+/// Index of a record, in send order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId(pub(crate) usize);
 
-/// Number of a transaction.
+/// Index of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionId(pub(super) usize);
 
@@ -57,8 +57,8 @@ impl Content {
         std::str::from_utf8(value.as_deref()?).ok()?.parse().ok().map(RecordId)
     }
 
-    /// Upper bound of the log bytes due to this record: it may have its own batch, its own transaction marker, and
-    /// the framing of a compression codec.
+    /// Upper bound on the log bytes that this record occupies: it may have its own batch, its own transaction marker,
+    /// and the framing of a compression codec.
     pub(super) fn max_log_bytes(&self) -> u64 {
         const OVERHEAD: usize = 256;
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
@@ -78,13 +78,13 @@ pub(crate) enum Isolation {
 #[derive(Clone, Debug)]
 pub(crate) struct Read {
     pub(crate) partition: PartitionId,
-    /// The broker or directory, for messages.
+    /// The broker or directory that was read, for error messages.
     pub(crate) source: String,
     pub(crate) isolation: Isolation,
     pub(crate) log_start: Offset,
     pub(crate) range: Range<Offset>,
     pub(crate) records: Vec<(Offset, Content)>,
-    /// Wall clock after the read.
+    /// Wall-clock time after the read.
     pub(crate) time: Timestamp,
 }
 

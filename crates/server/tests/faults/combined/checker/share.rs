@@ -1,14 +1,14 @@
 //! Checks the deliveries to one share group with `share.isolation.level=read_committed`, on a topic without compaction.
 //!
-//! Delivery is at least once, so most repeats are legitimate. A repeat after a confirmed acceptance is a violation only
-//! if the consumer cannot have got it from an earlier fetch or a deposed leader; epochs establish that order.
+//! Delivery is at least once, so most redeliveries are legitimate. A redelivery after a confirmed acceptance is a
+//! violation only if it cannot stem from an earlier fetch or a deposed leader; epochs establish that order.
 
 use ottla_types::Offset;
 
 use super::{Checked, Checker, Content, Isolation, PartitionId, RecordId, TransactionState};
 use crate::combined::violation::ViolationKind;
 
-/// A consumer with this epoch must not get a record whose acceptance was confirmed in an earlier epoch.
+/// A consumer with this epoch must not receive a record whose acceptance was confirmed in an earlier epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ShareEpoch(u64);
 
@@ -42,8 +42,8 @@ impl Checker {
         self.records[id.0].accepted_in.get_or_insert(self.share_epoch);
     }
 
-    /// Checks that every committed record from the log start offset on was delivered. A crash may bring records back that
-    /// the share group has skipped after DeleteRecords.
+    /// Checks that every committed record from the log start offset onward was delivered. A crash may restore records
+    /// that the share group skipped after DeleteRecords.
     pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> Checked {
         let deleted = self.deletable_before(partition);
         let undelivered =

@@ -1,4 +1,4 @@
-//! Shows that the checker detects each kind of violation, and accepts the legitimate history next to it.
+//! Tests that the checker detects each kind of violation, and accepts similar legitimate histories.
 
 use ottla_types::{PartitionIndex, Timestamp, Uuid};
 
@@ -18,7 +18,7 @@ const fn partition(incarnation: u64, index: u32) -> PartitionId {
     PartitionId { topic: TOPIC, topic_id, index: PartitionIndex(index) }
 }
 
-/// A checker with shorthands. `log` has what a correct broker would return for `FIRST`.
+/// A checker with test helpers. `log` holds the records that a correct broker would return for `FIRST`.
 #[derive(Default)]
 struct Fixture {
     checker: Checker,

@@ -134,7 +134,11 @@ impl Operator {
     async fn reassign(&mut self, client: &mut BrokerClient) -> Result<()> {
         let mut targets = Vec::new();
         for assignment in self.choose_some(client.assignments().await?) {
-            let topic = self.context.plan.topic(assignment.partition.topic).context("a topic")?;
+            let topic = self
+                .context
+                .plan
+                .topic(assignment.partition.topic)
+                .context("topic is not in the plan")?;
             let mut brokers = self.context.plan.broker_ids();
             self.random.shuffle(&mut brokers);
             brokers.truncate(topic.replication_factor.into());
@@ -206,7 +210,9 @@ impl Operator {
                 ..DeleteTopicsRequest::default()
             };
             let response = client.send(&request).await?;
-            let code = error_code(response.responses.first().context("a result")?.error_code);
+            let code = error_code(
+                response.responses.first().context("empty DeleteTopics response")?.error_code,
+            );
             ensure!(code.is_none(), "DeleteTopics: {}", code.name());
             self.context.checker().confirm_topic_deletion(id);
         }
@@ -218,7 +224,11 @@ impl Operator {
         let all = client.assignments().await?;
         let count =
             u32::try_from(all.iter().filter(|it| it.partition.topic == topic.name).count())?;
-        ensure!(count < topic.partitions + MAX_ADDED_PARTITIONS, "{} has enough", topic.name);
+        ensure!(
+            count < topic.partitions + MAX_ADDED_PARTITIONS,
+            "{} already has the maximum number of partitions",
+            topic.name
+        );
         self.context.log(format!("adding partition {}-{count}", topic.name));
         Ok(self.context.admin().create_partitions(topic.name, count + 1, false).await?)
     }

@@ -1,4 +1,4 @@
-//! Consumers that follow the partitions of one broker and keep going back to their start, so that a corrupt segment is
+//! Consumers that follow the partitions of one broker and repeatedly rewind to the start, so that a corrupt segment is
 //! read before retention or compaction removes it.
 
 use std::collections::HashMap;

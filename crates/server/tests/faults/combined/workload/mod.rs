@@ -20,7 +20,7 @@ use super::checker::Isolation;
 use super::context::Context;
 use super::feature::Feature;
 
-/// Starts all clients that the plan asks for, on the current runtime.
+/// Spawns the plan's clients on the current runtime.
 pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let mut fork = || Random::new(random.bits());

@@ -14,7 +14,7 @@ use super::writer::{borrowed, borrowed_headers, new_record};
 use crate::combined::checker::{PartitionId, RecordId, TransactionId};
 use crate::combined::context::{Context, RETRY_TIMEOUT};
 
-/// No records are added while so many bytes are unacknowledged.
+/// No records are added while this many bytes are unacknowledged.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
 pub(super) async fn run(context: Arc<Context>, mut random: Random) {

@@ -1,4 +1,5 @@
-//! Members of a share group on the first topic. They accept most records, release some, and are replaced often.
+//! Members of a share group that consumes the first topic. They accept most records, release some, and are replaced
+//! often.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

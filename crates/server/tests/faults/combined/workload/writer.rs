@@ -27,7 +27,7 @@ pub(crate) const ACKNOWLEDGED_BATCHES: &str = "acknowledged_batches";
 const LARGE_BYTES: &str = "large_record_bytes";
 const MAX_LARGE_BYTES: u64 = 320 << 20;
 
-/// After so many records in a run, bursts have the normal rate, for the same reason.
+/// After this many records in a run, bursts drop to the normal rate, so that the load fills no disk.
 const MAX_BURST_RECORDS: usize = 250_000;
 
 /// Concurrent writers per broker.
@@ -107,7 +107,7 @@ fn build_batch(
         builder.push(&borrowed(&content, &borrowed_headers(&content)));
         ids.push(id);
     }
-    (ids, (partition, builder.build().expect("a small batch")))
+    (ids, (partition, builder.build().expect("batch is small")))
 }
 
 /// Draws a record and registers it with the checker.
@@ -117,7 +117,7 @@ pub(super) fn new_record(
     transaction: Option<TransactionId>,
     random: &mut Random,
 ) -> (RecordId, Content) {
-    let topic = context.plan.topic(partition.topic).expect("a topic of the plan");
+    let topic = context.plan.topic(partition.topic).expect("topic is in the plan");
     let key = match random.below(8) {
         0 if !topic.is_compacted => None,
         // Unique keys survive compaction, so their loss is always noticed.
